@@ -18,7 +18,13 @@ from raft.journal import FileJournal
 from raft.log import decode_config, encode_config
 from raft.machine import StateMachine
 from raft.messages import decode_commands, encode_commands
-from raft.recovery import INCOMPLETE_MARKER, load_or_create_node_id, reconcile_journal, restore_state_machine
+from raft.recovery import (
+    INCOMPLETE_MARKER,
+    load_or_create_node_id,
+    reconcile_journal,
+    restore_state_machine,
+    write_durably,
+)
 from raft.snapshots import FileSnapshotStore
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry
 
@@ -54,7 +60,7 @@ class OfflineLog:
         Raises `LogUnsuitable` if there is no log, `DataDirectoryLocked` if the member is running, `JournalDamaged` or
         `StorageFailed`.
         """
-        directory = Path(data_dir) / "raft"
+        directory = self._directory = Path(data_dir) / "raft"
         if not (directory / "node_id").is_file() or not (directory / "journal").is_dir():
             raise LogUnsuitable(
                 f"{data_dir} has no Raft log, so it is not the data directory of a voter (a worker has no log)"
@@ -116,10 +122,10 @@ class OfflineLog:
                 machine.apply(entry.index, entry.term, commands)
                 index = entry.index
 
-    def check_can_force_single_member(self) -> None:
+    def check_can_force_single_member(self, *, as_node: str = "") -> None:
         """Raise `LogUnsuitable` if `force_single_member` would reject this log."""
         config = self.status().config
-        if self._node_id not in config.voters:
+        if self._node_id not in config.voters and config.voters.keys() != {as_node}:
             is_learner = self._node_id in config.learners
             role = (
                 "it is a learner, which may lack acknowledged writes"
@@ -129,29 +135,30 @@ class OfflineLog:
             raise LogUnsuitable(
                 f"the node {self._node_id} is not a voter: {role}; use the directory of a voter"
             )
-        if len(config.voters) == 1 and not config.learners:
+        if len(config.voters) == 1 and not config.learners and not as_node:
             raise LogUnsuitable(
                 f"the node {self._node_id} is the only member of its cluster, so it needs no recovery; start "
                 "it normally"
             )
 
-    def force_single_member(self, commands: Sequence[bytes] = ()) -> LogStatus:
+    def force_single_member(self, commands: Sequence[bytes] = (), *, as_node: str = "") -> LogStatus:
         """Durably make this node the only member of its group, in a new term.
 
         Every entry in its log then counts as committed, even if it never reached a majority. `commands` are appended
         just before the membership change. If the process is killed midway, the old membership remains and the call can
-        be repeated.
+        be repeated. With `as_node`, the log passes to the node with that id, and may have had only one member.
 
         Raises `LogUnsuitable` if the node is not a voter, or is already the only member.
         """
-        self.check_can_force_single_member()
+        self.check_can_force_single_member(as_node=as_node)
         status = self.status()
         term = status.term + 1
-        single_config = Config({self._node_id: status.config.voters[self._node_id]}, {})
+        node_id = as_node or self._node_id
+        single_config = Config({node_id: status.config.voters.get(node_id, "")}, {})
         added: list[tuple[int, bytes]] = [(KIND_COMMANDS, encode_commands([command])) for command in commands]
         added.append((KIND_CONFIG, encode_config(single_config)))
         journal = self._journal
-        journal.set_term_vote(term, self._node_id)
+        journal.set_term_vote(term, node_id)
         journal.append(
             [
                 Entry(status.last_index + at, term, kind, data)
@@ -159,6 +166,9 @@ class OfflineLog:
             ]
         )
         journal.sync()
+        if node_id != self._node_id:
+            write_durably(self._directory / "node_id", node_id)
+            self._node_id = node_id
         return self.status()
 
 
@@ -190,8 +200,9 @@ def bootstrap_from_snapshot(
     term: int,
     chunks: Iterable[bytes],
     commands: Iterable[bytes] = (),
+    node_id: str | None = None,
 ) -> str:
-    """Create the log of a new single-member group from a snapshot, and return the new node's id.
+    """Create the log of a new single-member group from a snapshot, and return the node's id, which is new by default.
 
     `chunks` is the state at the entry (`index`, `term`). Each of `commands` becomes one entry after it, and is applied
     when the node starts. Members added later receive the snapshot and those entries.
@@ -204,7 +215,7 @@ def bootstrap_from_snapshot(
         raise LogUnsuitable(f"{directory} already has a log")
     lock = DirectoryLock(directory)
     try:
-        node_id = load_or_create_node_id(directory, None, may_be_incomplete=True)
+        node_id = load_or_create_node_id(directory, node_id, may_be_incomplete=True)
         FileSnapshotStore.open(directory / "snapshots").write(index, term, Config({node_id: ""}, {}), chunks)
         journal = FileJournal.open(directory / "journal")
         try:

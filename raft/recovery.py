@@ -53,11 +53,12 @@ def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incom
             f"{name!r} is not a valid node id: use 1 to {_NODE_ID_BYTES_MAX} bytes, without leading or "
             "trailing spaces"
         )
-    _write_durably(path, name)
+    write_durably(path, name)
     return name
 
 
-def _write_durably(path: Path, text: str) -> None:
+def write_durably(path: Path, text: str) -> None:
+    """Replace a file with one line of text, atomically and durably."""
     temporary = path.with_suffix(".tmp")
     with open(temporary, "w", encoding="utf-8") as file:
         file.write(text + "\n")

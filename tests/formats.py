@@ -104,6 +104,7 @@ from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
 from node.features.partitions.moves import wire as move_wire
+from node.features.partitions.recovery.staging import StagedPartition
 from node.features.partitions.shared_data import publisher
 from node.features.partitions.tenant_state.state import MissingData
 from node.features.privacy.classification import candidates, payload_cleanup, recipes
@@ -438,6 +439,7 @@ FAMILIES: Final[dict[str, Family]] = {
             removal.ReleaseRequest,
         ),
     ),
+    "staged_partitions": Family((), (StagedPartition,)),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),

@@ -52,6 +52,7 @@ def print_summary(
                 "workflows": summary.workflows,
                 "audit_records_left_out": summary.header.audit_left_out,
                 "has_step_logs": summary.header.has_step_logs,
+                **_partitions_json(summary),
                 **({"keys": _summary_json(*keys)} if keys else {}),
                 **({"marked": classified} if classified else {}),
                 **({"contents": contents} if contents else {}),
@@ -63,6 +64,11 @@ def print_summary(
         f"and {summary.executions_ended} ended executions, "
         f"{summary.workflows} workflows; verified"
     )
+    for part in _parts(summary):
+        click.echo(
+            f"  partition {part.header.partition.name}: {part.executions_live} live and {part.executions_ended} "
+            f"ended executions, {part.workflows} workflows"
+        )
     if keys:
         click.echo(f"{_summary_line(*keys)}: the keys for personal data; verified")
     if left_out := summary.header.audit_left_out:
@@ -70,6 +76,18 @@ def print_summary(
             f"warning: {left_out} audit records are neither archived nor in this file; "
             "`cluster backup --with-audit` includes them"
         )
+
+
+def _parts(summary: Any) -> tuple[Any, ...]:
+    """Return the summary of each partition, or none for the backup of a cluster that has only `default`."""
+    return (summary.parts or (summary,)) if summary.header.part else ()
+
+
+def _partitions_json(summary: Any) -> dict[str, list[str]]:
+    if summary.header.part is None:
+        return {}
+    names = [part.header.partition.name for part in _parts(summary)]
+    return {"partitions": names, "separate_partitions": list(summary.header.part.separate)}
 
 
 def _summary_line(file: Path, summary: Any) -> str:

@@ -111,6 +111,8 @@ class PartitionRouter:
             raise NotFound(
                 f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
             )
+        if name not in self.partitions.staged:
+            partition.check_present()
         if not partition.allows(self._region):
             raise outside_region_error(self.partitions, partition, self._region)
         try:

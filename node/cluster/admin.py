@@ -175,7 +175,7 @@ class ClusterAdmin(Protocol):
         ...
 
     def backup(
-        self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
+        self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False, part: bytes = b""
     ) -> AsyncIterator[bytes]:
         """Stream a consistent backup of the cluster (docs/operations/backup.md)."""
         ...

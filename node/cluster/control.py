@@ -312,11 +312,12 @@ class ClusterControl:
         return await self._call_leader("replace_trust", _RotateRequest(what, finish), str)
 
     async def backup(
-        self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
+        self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False, part: bytes = b""
     ) -> AsyncIterator[bytes]:
         """Stream a backup from the leader. The stream fails if the leader is lost."""
         leader = await self._watch.wait(self._settings.patience_s)
         request = b" ".join([b"keys"] * with_keys + [b"audit"] * with_audit + [b"logs"] * with_logs)
+        request += b" part=" + part.hex().encode() if part else b""
         async for chunk in self._calls.stream(leader, "admin.backup", request):
             yield chunk
 

@@ -113,7 +113,13 @@ class PartitionHost:
     def _wanted(self) -> dict[int, Partition]:
         region = self._default.settings.cluster.site.region
         listed = self._partitions.directory.partitions.values()
-        return {partition.number: partition for partition in listed if partition.allows(region)}
+        return {
+            partition.number: partition
+            for partition in listed
+            if partition.allows(region)
+            and not partition.is_missing
+            and partition.name not in self._partitions.staged
+        }
 
     def _add_wanted(self) -> None:
         # A name stays taken until its previous partition has closed.

@@ -96,6 +96,7 @@ class SyncCluster(BlockingCalls):
         keys: Callable[[bytes], object] | None = None,
         with_audit: bool = False,
         with_logs: bool = False,
+        partition: str | None = None,
     ) -> Iterator[bytes]:
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
 
@@ -103,5 +104,10 @@ class SyncCluster(BlockingCalls):
         passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
 
         `with_audit` includes the audit log segments instead of only their names. `with_logs` includes the step logs.
+
+        The backup has all partitions except those whose data must stay within some regions. Back up each of those with
+        `partition`, through a node in its region.
         """
-        return self._iterate(self._calls.backup(keys=keys, with_audit=with_audit, with_logs=with_logs))
+        return self._iterate(
+            self._calls.backup(keys=keys, with_audit=with_audit, with_logs=with_logs, partition=partition)
+        )

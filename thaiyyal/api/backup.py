@@ -12,6 +12,8 @@ from typing import Final
 WITH_KEYS: Final = b"THAIYYAL-2FILES\n"
 KEYS_HEADER: Final = "X-Thaiyyal-Keys"
 """The header that says `left-out` if the cluster has keys for classified data that were not requested."""
+FAILURE_MARK: Final = b"\nTHAIYYAL-BACKUP-FAILED\n"
+"""Precedes the reason, which a node tries to send last before it aborts a download."""
 _LENGTH_BYTES: Final = 8
 _PREFIX_BYTES: Final = len(WITH_KEYS) + _LENGTH_BYTES
 

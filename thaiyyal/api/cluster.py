@@ -248,6 +248,7 @@ class ClusterCalls:
         keys: Callable[[bytes], object] | None = None,
         with_audit: bool = False,
         with_logs: bool = False,
+        partition: str | None = None,
     ) -> AsyncIterator[bytes]:
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
 
@@ -255,10 +256,15 @@ class ClusterCalls:
         passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
 
         `with_audit` includes the audit log segments instead of only their names. `with_logs` includes the step logs.
+
+        The backup has all partitions except those whose data must stay within some regions. Back up each of those with
+        `partition`, through a node in its region.
         """
         query = {"audit": "1"} if with_audit else {}
         if with_logs:
             query["logs"] = "1"
+        if partition:
+            query["partition"] = partition
         if keys is None:
             return self._connection.parts("/v1/cluster/backup", query=query, on_headers=_warn_if_keys_omitted)
         return self._backup_with_keys(BackupSplitter(keys), query)

@@ -3,6 +3,9 @@
 The backup contains executions, history, workflows, named HTTP clients and the hashes of API tokens. It contains no node
 keys, members or join tokens. The keys for personal data are written to FILE.keys.
 
+It includes all partitions, except those that were created with --within. Back up each of those with --partition, in its
+region.
+
 The data is downloaded to FILE.part, which is renamed once it is complete and its checksum is verified.
 
 \b
@@ -15,9 +18,10 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 import click
 from rich.progress import (
@@ -32,12 +36,15 @@ from rich.progress import (
 from cli.backup.output import print_summary, run_or_exit
 from cli.common import exits
 from cli.common.options import json_option, node_option
-from cli.ui.output import live_console, note
+from cli.ui.output import live_console, note, one_line
 from cli.ui.wait_notices import explained_waits
 from node.disk import sync_path
-from thaiyyal.client import Client
+from thaiyyal.api.backup import FAILURE_MARK
+from thaiyyal.client import Client, ClientError
 
 PARENT = "cluster"
+
+_REASON_BYTES_MAX: Final = 4096
 
 
 @click.command()
@@ -45,10 +52,17 @@ PARENT = "cluster"
 @click.option("--force", is_flag=True, help="Replace FILE and FILE.keys if they exist.")
 @click.option("--with-audit", is_flag=True, help="Include the audit log's segments, not only their names.")
 @click.option("--with-logs", is_flag=True, help="Include the step logs, which can take up to 1 GiB.")
+@click.option("--partition", metavar="NAME", help="Back up only this partition.")
 @node_option
 @json_option
 def command(
-    file: Path, force: bool, with_audit: bool, with_logs: bool, addresses: list[str], as_json: bool
+    file: Path,
+    force: bool,
+    with_audit: bool,
+    with_logs: bool,
+    partition: str | None,
+    addresses: list[str],
+    as_json: bool,
 ) -> None:
     from node.features.backup.format import verify_backup, verify_keys
     from node.features.backup.keys import key_file_path
@@ -62,7 +76,10 @@ def command(
     part, keys_part = (each.with_name(each.name + ".part") for each in (file, keys))
     keys_summary = None
     try:
-        asyncio.run(_download(addresses, part, keys_part, with_audit=with_audit, with_logs=with_logs))
+        with _explained_failure(part):
+            asyncio.run(
+                _download(addresses, part, keys_part, partition, with_audit=with_audit, with_logs=with_logs)
+            )
         summary = run_or_exit(lambda: verify_backup(part))
         if summary.header.lineage:
             keys_summary = run_or_exit(lambda: verify_keys(keys_part))
@@ -78,6 +95,11 @@ def command(
             with suppress(OSError):
                 each.unlink(missing_ok=True)
     print_summary(file, summary, as_json, keys=(keys, keys_summary) if keys_summary else None)
+    for name in summary.header.part.separate if summary.header.part else ():
+        note(
+            f"warning: partition {name} is not included, because its data must stay in its regions; run there: "
+            f"thaiyyal-node cluster backup FILE --partition {name}"
+        )
     if as_json:
         return
     if keys_summary:
@@ -87,8 +109,28 @@ def command(
     note(f"to restore it: thaiyyal-node cluster restore {shlex.quote(str(file))} --data-dir DIR")
 
 
+@contextmanager
+def _explained_failure(part: Path) -> Iterator[None]:
+    """Report why a download was aborted, if the node has sent the reason."""
+    try:
+        yield
+    except ClientError:
+        with part.open("rb") as file:
+            file.seek(max(0, part.stat().st_size - _REASON_BYTES_MAX))
+            _, mark, reason = file.read().rpartition(FAILURE_MARK)
+        if mark:
+            raise exits.Stop(one_line(reason.decode(errors="replace")), exits.UNREACHABLE) from None
+        raise
+
+
 async def _download(
-    addresses: list[str], part: Path, keys_part: Path, *, with_audit: bool, with_logs: bool
+    addresses: list[str],
+    part: Path,
+    keys_part: Path,
+    partition: str | None,
+    *,
+    with_audit: bool,
+    with_logs: bool,
 ) -> None:
     """Download the backup and its keys, and sync both files to disk."""
     console = live_console(stderr=True)
@@ -100,7 +142,7 @@ async def _download(
         with _create_private(part) as out, _create_private(keys_part) as keys_out, progress:
             bar = progress.add_task("backup", total=None)
             async for piece in client.cluster.backup(
-                keys=keys_out.write, with_audit=with_audit, with_logs=with_logs
+                keys=keys_out.write, with_audit=with_audit, with_logs=with_logs, partition=partition
             ):
                 out.write(piece)
                 progress.advance(bar, len(piece))

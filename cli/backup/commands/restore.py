@@ -4,6 +4,8 @@ The command lists what it restored and what it did not. API tokens and temporary
 runs `access reactivate`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
 Personal data needs a key file. Use the newest one, so that erased data does not come back.
 
+To add the backup of one partition to a cluster, give the data directory of a stopped node in the partition's region.
+
 \b
 Example:
   thaiyyal-node cluster restore nightly.tnb --data-dir restored
@@ -24,6 +26,7 @@ from cli.common.options import json_option
 from cli.ui.output import note
 
 if TYPE_CHECKING:
+    from node.cluster.partitions.directory import Partition
     from node.features.backup.inventory import InventoryItem
     from node.features.backup.restore import CheckedBackup
 
@@ -41,7 +44,7 @@ _HEADINGS: Final = {
 @click.argument("file", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option(
     "--data-dir", type=click.Path(file_okay=False, path_type=Path),
-    help="Data directory to create. It must be empty or not exist.",
+    help="Data directory to create. It must be empty or not exist, unless you add a partition to its cluster.",
 )  # fmt: skip
 @click.option(
     "--keys", metavar="KEYS", type=click.Path(exists=True, dir_okay=False, path_type=Path),
@@ -51,25 +54,41 @@ _HEADINGS: Final = {
     "--keep-tokens", is_flag=True,
     help="Keep API tokens and temporary grants active, including those that were revoked after the backup.",
 )  # fmt: skip
+@click.option("--partition", metavar="NAME", default="", help="Restore only this partition of FILE.")
+@click.option(
+    "--force", is_flag=True, help="Let a partition replace data that the cluster has for it or its tenants."
+)
 @click.option("--dry-run", "check", is_flag=True, help="Verify FILE without writing anything.")
 @json_option
 def command(
-    file: Path, data_dir: Path | None, keys: Path | None, keep_tokens: bool, check: bool, as_json: bool
+    file: Path,
+    data_dir: Path | None,
+    keys: Path | None,
+    keep_tokens: bool,
+    partition: str,
+    force: bool,
+    check: bool,
+    as_json: bool,
 ) -> None:
     from node.features.backup.inventory import inventory
     from node.features.backup.keys import key_file_path
     from node.features.backup.restore import check_backup, restore_backup
 
+    is_member = data_dir is not None and (data_dir / "raft").exists()
     if keys is None and key_file_path(file).exists():
         keys = key_file_path(file)
     if check:
-        found = run_or_exit(lambda: check_backup(file, keys))
+        found = run_or_exit(lambda: check_backup(file, keys, partition=partition))
     elif data_dir is None:
         raise click.UsageError(
             "give the new directory with --data-dir DIR, or --dry-run to only verify the file"
         )
     else:
-        found = run_or_exit(lambda: restore_backup(file, data_dir, keys, keep_tokens=keep_tokens))
+        found = run_or_exit(
+            lambda: restore_backup(
+                file, data_dir, keys, keep_tokens=keep_tokens, partition=partition, force=force
+            )
+        )
     items = inventory(found, keep_tokens=keep_tokens)
     contents = [asdict(item) for item in items]
     if found.header.lineage:
@@ -80,12 +99,21 @@ def command(
         return
     _print_inventory(items, is_preview=check)
     if not check:
+        if (restored := found.header.partition).number:
+            note(_partition_note(restored, is_member=is_member))
         note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}")
         if any(item.status == "suspended" for item in items):
             note(
                 "then, as the user that runs the node, review `thaiyyal-node access tokens list` and `access grants`, "
                 "and run: thaiyyal-node access reactivate ID..."
             )
+
+
+def _partition_note(partition: Partition, *, is_member: bool) -> str:
+    if is_member:
+        return f"partition {partition.name} joins the cluster of this node when the node starts"
+    text = f"partition {partition.name} is now the partition `default` of a new cluster"
+    return f"{text}; run its nodes only in {', '.join(partition.within)}" if partition.within else text
 
 
 def _print_inventory(items: list[InventoryItem], *, is_preview: bool) -> None:

@@ -63,6 +63,7 @@ class PartitionCalls:
         default = self._partitions.contexts.get(DEFAULT_PARTITION)
         if known is None:
             raise NotFound(f"there is no partition {partition[:80]!r}")
+        known.check_present()
         relays = [
             peer.id
             for peer in (default.discovery.live() if default is not None else ())

@@ -9,6 +9,9 @@ from __future__ import annotations
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+from node.errors import Unavailable
 
 DEFAULT_PARTITION: Final = "default"
 
@@ -27,6 +30,22 @@ class Partition(Struct, frozen=True, array_like=True):
     founder: str = ""  # the node that starts its log; "" once the log exists
     is_deleted: bool = False  # nodes delete their files only for such a row, never for a missing one
     first_voters: tuple[str, ...] = ()  # the least loaded nodes at its creation, best first
+    is_missing: bool = (
+        False  # its data has not been brought back since a restore or recovery; no node runs it
+    )
+    copy_id: str = ""  # identifies the restored or recovered copy that it started from
+
+    def as_missing(self) -> Partition:
+        """Return the row for a new cluster, in which no node may start an empty log for the partition."""
+        return replace(self, is_missing=True, founder="", first_voters=(), copy_id="")
+
+    def check_present(self) -> None:
+        """Raise `Unavailable` if the partition's data is missing."""
+        if self.is_missing:
+            raise Unavailable(
+                f"partition {self.name} has not been restored yet; an operator must run `thaiyyal-node cluster "
+                f"restore` with its backup, or `thaiyyal-node cluster recover --partition {self.name}`"
+            )
 
     def allows(self, region: str) -> bool:
         """Return whether nodes in this region may store and process the partition's data."""

@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 
 FOLDER: Final = "partitions"
 DIRECTORY_FILE: Final = Path(FOLDER, "directory")
+STAGED: Final = "staged"
+"""The file that marks the folder of a restored or recovered partition that the cluster has not adopted yet."""
 
 
 class LocalPartitions:
@@ -32,6 +34,8 @@ class LocalPartitions:
         """Load the stored directory. Without `data_dir`, nothing is stored."""
         self._data_dir = data_dir
         self.directory = Directory() if data_dir is None else read_directory(data_dir)
+        self.staged = set() if data_dir is None else set(staged_folders(data_dir))
+        """The partitions that must not start on this node, because it has a copy that will replace them."""
         self.contexts: dict[str, NodeContext] = {}
         """The components of each partition that runs on this node, including `default`."""
         self.failures: dict[str, str] = {}
@@ -73,6 +77,12 @@ class LocalPartitions:
 def partition_dir(data_dir: Path, partition: Partition) -> Path:
     """Return the folder of a partition's files. It has the same layout as a data directory."""
     return data_dir / FOLDER / f"{partition.name}.{partition.number}" if partition.number else data_dir
+
+
+def staged_folders(data_dir: Path) -> dict[str, Path]:
+    """Return the folders that wait to be adopted, by partition name."""
+    folders = (mark.parent for mark in sorted((data_dir / FOLDER).glob(f"*/{STAGED}")))
+    return {folder.stem: folder for folder in folders if "." not in folder.stem}
 
 
 def read_directory(data_dir: Path) -> Directory:

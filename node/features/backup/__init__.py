@@ -5,6 +5,7 @@
 - `keys.py`: the separate key file for classified data, and how a restore merges it with the backup.
 - `restore.py`: `restore_backup` creates the data directory of a new cluster from a backup.
 - `recovery.py`: `recover_single` creates a single-node cluster from the directory of one surviving voter.
+- `cluster_stream.py` joins the backups of several partitions, and `partition_recovery.py` recovers them.
 - `inventory.py`: the list that `restore` prints. `suspension.py`: the suspension of tokens and grants.
 - `in_doubt.py`: handles attempts whose outcome is unknown afterwards. `state.py` notifies the tables of features.
 

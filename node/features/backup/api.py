@@ -13,9 +13,10 @@ from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import Overloaded, ThaiyyalError
 from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.features.backup.cluster_stream import ClusterBackup
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
 from node.json_fields import Doc
-from thaiyyal.api.backup import KEYS_HEADER
+from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
 
 TAG: Final = "cluster"
 
@@ -33,7 +34,7 @@ class _ActiveBackups:
     "getBackup",
     Permission.CLUSTER_ADMIN,
     {200: ""},
-    problems=(400, 409, 429, 503),
+    problems=(400, 404, 409, 429, 503),
     content="application/octet-stream",
     is_audited=True,
 )
@@ -45,12 +46,15 @@ async def backup(
     ] = False,
     audit: Annotated[bool, Doc("1 includes the audit log segments that the leader stores.")] = False,
     logs: Annotated[bool, Doc("1 includes the step logs.")] = False,
+    partition: Annotated[str, Doc("Back up only this partition, on a node in its regions.")] = "",
 ) -> AnyReply:
     """Download a consistent backup of the running cluster.
 
     If the backup fails midway, the download is aborted and has no checksum. Classified data in a backup can be
     decrypted only with a key file. If there is one and it was not requested, the response has
     `X-Thaiyyal-Keys: left-out`.
+
+    The backup has all partitions except those whose data must stay within some regions.
     """
     if logs:
         call.check_level(LEVEL_0_23, "backups with step logs")
@@ -65,37 +69,51 @@ async def backup(
             limit="backups_max",
             retry_after_s=10.0,
         )
+    several = None
     backups.count += 1
-    parts = call.node.admin.backup(with_keys=keys, with_audit=with_audit, with_logs=logs)
     try:
+        if partition or call.node.partitions.directory.partitions:
+            several = ClusterBackup(call, partition)
+        source = call.node.admin.backup if several is None else several.chunks
+        parts = source(with_keys=keys, with_audit=with_audit, with_logs=logs)
         first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:
         backups.count -= 1
         raise
     headers = b""
-    if first.startswith(BACKUP_MAGIC) and BackupDecoder(BytesIO(first), "the backup").header.lineage:
+    if first.startswith(BACKUP_MAGIC) and (
+        several.has_keys if several else BackupDecoder(BytesIO(first), "the backup").header.lineage
+    ):
         headers = f"{KEYS_HEADER}: left-out\r\n".encode()
         log.warning(
             "a backup was requested without its keys; its classified data can be decrypted only with a later key file",
             extra={"event": "api.backup_without_keys"},
         )
     return StreamReply(
-        _BackupStream(first, parts, backups), content_type="application/octet-stream", headers=headers
+        _BackupStream(first, parts, backups, sends_reason=several is not None),
+        content_type="application/octet-stream",
+        headers=headers,
     )
 
 
 class _BackupStream:
     """Iterates over the chunks of one backup. It always releases its slot, even if it is never read."""
 
-    def __init__(self, first: bytes, rest: AsyncIterator[bytes], backups: _ActiveBackups) -> None:
+    def __init__(
+        self, first: bytes, rest: AsyncIterator[bytes], backups: _ActiveBackups, *, sends_reason: bool
+    ) -> None:
         self._first: bytes | None = first
         self._rest = rest
+        self._sends_reason = sends_reason  # so that the user learns which partition has failed
+        self._has_failed = False
         self._backups: _ActiveBackups | None = backups
 
     def __aiter__(self) -> _BackupStream:
         return self
 
     async def __anext__(self) -> bytes:
+        if self._has_failed:
+            raise ConnectionResetError("the backup cannot be finished")
         if self._first:
             first, self._first = self._first, None
             return first
@@ -110,7 +128,10 @@ class _BackupStream:
             log.warning(
                 "a backup was interrupted", extra={"event": "api.backup_cut_off", "reason": error.message}
             )
-            raise ConnectionResetError("the backup cannot be finished") from error
+            if not self._sends_reason:
+                raise ConnectionResetError("the backup cannot be finished") from error
+            self._has_failed = True
+            return FAILURE_MARK + error.message.encode()
 
     async def aclose(self) -> None:
         """Release the slot and close the source."""

@@ -10,6 +10,8 @@ All numbers are little-endian. The decompressed blocks of a section, concatenate
 length, then (table, rows) in msgpack. Sections are in the order of `BackupSection`. A frame may be split at any point
 across the blocks of its section.
 
+In a cluster with several partitions, the file is a series of such backups, one for each partition (`BackupPart`).
+
 A key file (`keys.py`) has the same format with a different magic, the header of its backup, and one table.
 
 This module uses no clock and no threads. It checks every size in a file against a limit before allocating memory.
@@ -20,13 +22,17 @@ from __future__ import annotations
 import hashlib
 import struct
 import zlib
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
+from io import BufferedReader
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from node.cluster.partitions.directory import DEFAULT, Partition
 from node.errors import ThaiyyalError
 
 FORMAT_VERSION: Final = 1
@@ -71,6 +77,15 @@ class BackupSection(IntEnum):
     END = 255
 
 
+class BackupPart(msgspec.Struct, frozen=True):
+    """The place of one partition's backup in a file."""
+
+    id: str  # the same in all parts of a file
+    partition: Partition
+    following: tuple[str, ...]  # the partitions of the remaining parts
+    separate: tuple[str, ...]  # the cluster's partitions that must be backed up in their own regions
+
+
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     """The metadata of a backup. New fields need defaults, and readers ignore unknown fields."""
 
@@ -86,6 +101,12 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: str = ""  # "" if an older version wrote the backup
     audit_left_out: int = 0  # audit records that are in neither this backup nor an archive
     has_step_logs: bool = False
+    part: BackupPart | None = None  # None in a cluster with one partition
+
+    @property
+    def partition(self) -> Partition:
+        """The partition that was backed up."""
+        return DEFAULT if self.part is None else self.part.partition
 
 
 class BackupTrailer(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,7 +122,10 @@ class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
     header: BackupHeader
     rows: dict[str, int]  # "live.executions" …
     size: int
-    digest: str  # SHA-256 of the file, except the last 32 bytes, which store it
+    digest: (
+        str  # SHA-256 of the file, except the last 32 bytes, which store it; see `combine` for several parts
+    )
+    parts: tuple[BackupSummary, ...] = ()  # empty if the file has only one
 
     @property
     def executions_live(self) -> int:
@@ -310,7 +334,7 @@ class BackupDecoder:
             raise self._invalid("its trailer does not match its contents")
         if self._read(_DIGEST_BYTES) != self._digest.digest():
             raise self._invalid("the SHA-256 of its contents is wrong")
-        if self._file.read(1):
+        if not (self.header.part and self.header.part.following) and self._file.read(1):
             raise self._invalid("it has extra data after its end")
         self._summary = BackupSummary(
             header=self.header, rows=dict(self._rows), size=self._offset, digest=self._digest.hexdigest()
@@ -341,7 +365,43 @@ def verify_keys(file: Path) -> BackupSummary:
 
 def _verify(file: Path, magic: bytes) -> BackupSummary:
     with file.open("rb") as source:
-        decoder = BackupDecoder(source, str(file), magic)
-        for _ in decoder.frames():
-            pass
-        return decoder.summary
+        parts = []
+        for decoder in part_decoders(source, str(file), magic):
+            for _ in decoder.frames():
+                pass
+            parts.append(decoder.summary)
+        return combine(parts)
+
+
+def part_decoders(source: BufferedReader, name: str, magic: bytes = BACKUP_MAGIC) -> Iterator[BackupDecoder]:
+    """Yield a decoder for each part of a file. Read each to its end. Raises BackupInvalid if a part is missing."""
+    decoder = BackupDecoder(source, name, magic)
+    yield decoder
+    while (previous := decoder.header.part) is not None and previous.following:
+        part = (decoder := BackupDecoder(source, name, magic)).header.part if source.peek(1) else None
+        if part is None or (part.id, part.partition.name, *part.following) != (
+            previous.id,
+            *previous.following,
+        ):
+            raise BackupInvalid(
+                f"{name} lacks partition {previous.following[0]}: it is truncated or damaged; copy it again, or use "
+                "another backup"
+            )
+        yield decoder
+
+
+def combine(parts: Sequence[BackupSummary]) -> BackupSummary:
+    """Return the totals of a file's parts. The digest of several parts is the SHA-256 of their digests."""
+    if len(parts) == 1:
+        return parts[0]
+    rows: Counter[str] = Counter()
+    for part in parts:
+        rows.update(part.rows)
+    header = replace(
+        parts[0].header,
+        lineage=next(filter(None, (each.header.lineage for each in parts)), ""),
+        audit_left_out=sum(each.header.audit_left_out for each in parts),
+    )
+    digest = hashlib.sha256(bytes.fromhex("".join(each.digest for each in parts))).hexdigest()
+    size = sum(each.size for each in parts)
+    return BackupSummary(header=header, rows=dict(rows), size=size, digest=digest, parts=tuple(parts))

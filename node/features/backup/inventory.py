@@ -64,6 +64,9 @@ def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem
     items.append(
         InventoryItem("settings", "restored", "quotas, prices, data classes, dashboards and other settings")
     )
+    for name in header.part.separate if header.part and not header.partition.number else ():
+        note = "restore its own backup on a node in its region"
+        items.append(InventoryItem("partition", "not_restored", f"partition {name}", note=note))
     items.append(InventoryItem("audit_log", "restored", "the audit log"))
     if left_out := header.audit_left_out:
         items.append(InventoryItem("audit_segments", "not_restored", "unarchived audit records", left_out))

@@ -8,10 +8,12 @@ backup lacks. The index by subject is in neither file, and is rebuilt from the r
 from __future__ import annotations
 
 import hashlib
+import heapq
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from operator import itemgetter
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -43,6 +45,12 @@ def lineage_of(state: State) -> str:
     return hashlib.sha256(encode(min(made))).hexdigest()[:16] if made else ""
 
 
+def is_same_partition(one: BackupHeader, other: BackupHeader) -> bool:
+    """Return whether both are from one partition of one cluster. Its lineage can change when a tenant moves."""
+    is_same = (one.cluster_id, one.partition.name) == (other.cluster_id, other.partition.name)
+    return is_same and bool(one.part or other.part)
+
+
 def bare_rows(rows: Iterable[tuple[bytes, KeyRow]]) -> list[tuple[bytes, bytes, bool]]:
     """Convert rows of the table `key_rows` to the form that FILE stores."""
     return [(id, encode_row(_strip_secrets(row)), _has_secrets(row)) for id, row in rows]
@@ -57,7 +65,9 @@ def find_newer_key_file(header: BackupHeader, directories: Iterable[Path]) -> Pa
                 other = BackupDecoder(source, str(path), KEY_FILE_MAGIC).header
         except (OSError, BackupInvalid):
             continue  # unreadable, or not a key file
-        if other.lineage == header.lineage and other.created_at > header.created_at:
+        if (
+            other.lineage == header.lineage or is_same_partition(header, other)
+        ) and other.created_at > header.created_at:
             found.append((other.created_at, path))
     return max(found)[1] if found else None
 
@@ -76,9 +86,10 @@ class KeyCoverage:
 class KeyRowMerger:
     """Merges the rows of a key file into the frames of a backup. Both are sorted by id."""
 
-    def __init__(self, keys: BackupDecoder | None) -> None:
+    def __init__(self, *keys: BackupDecoder) -> None:
+        """Use the keys in all parts of a key file, because a tenant may have moved since the backup."""
         self.coverage = KeyCoverage()
-        self._keys = (row for _, _, rows in (keys.frames() if keys is not None else ()) for row in rows)
+        self._keys = heapq.merge(*map(_key_rows, keys), key=itemgetter(0))
         self._next = next(self._keys, None)
 
     def frames(self, live: Iterable[Frame]) -> Iterator[Frame]:
@@ -119,6 +130,10 @@ class KeyRowMerger:
             coverage.barred += row.is_barred and not bare.is_barred
             coverage.live_closed += not is_whole and bare.users > 0 and not bare.kept
         return row
+
+
+def _key_rows(keys: BackupDecoder) -> Iterator[list[Any]]:
+    return (row for _, _, rows in keys.frames() for row in rows)
 
 
 def _merge_rows(bare: KeyRow, key: KeyRow) -> KeyRow:

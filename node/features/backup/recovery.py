@@ -17,16 +17,19 @@ from pathlib import Path
 from typing import Final
 
 from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.leader import Replica
 from node.coordinator.interface.members import Trust
-from node.coordinator.interface.runtime import ClusterClock, Settings, SystemClock
 from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import Stores
-from node.errors import ThaiyyalError
-from node.features import background_services, schema
+from node.features import background_services
 from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id
 from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.partition_recovery import (
+    PartitionRecovery,
+    RecoverRefused,
+    replayed_state,
+    restart_directory,
+)
 from node.features.backup.suspension import CredentialCounts, suspension_commands
+from node.features.partitions.directory.state import directory_of
 from node.site_file import load_site, save_site
 from node.sites import NO_SITE
 from raft.files import DirectoryLock
@@ -38,13 +41,6 @@ _WITNESS_LINES: Final = (
     "witness: this node will become the leader and run steps, so start it without --role witness, and with the master",
     "    key and modules of the other nodes. It has no analytics tables; they will be rebuilt from its history",
 )
-
-
-class RecoverRefused(ThaiyyalError):
-    """This data directory cannot be recovered as a cluster. Nothing was changed."""
-
-    code = "recover_refused"
-    definite = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +59,7 @@ class RecoveryReport:
     identity_kept_at: Path | None = None  # where the keys of the old cluster were moved
     is_witness: bool = False
     credentials_suspended: int = 0  # API tokens and temporary grants
+    partition_lines: tuple[str, ...] = ()  # about the other partitions
 
     def text(self) -> str:
         """Return a readable summary of what is retained, what may be lost, and what to do next."""
@@ -81,6 +78,7 @@ class RecoveryReport:
                 "    (compare the entry and term with those of every voter whose disk is still readable; "
                 "recover the one with the highest term, then the highest entry)",
                 f"unknown outcome: {self.writes_in_doubt} write attempts that may have run on other nodes",
+                *self.partition_lines,
                 *self._suspension_lines(),
                 "next: start this node without --join; join every other node, including workers, with an empty data",
                 "    directory and a new token;",
@@ -138,14 +136,13 @@ def _inspect_or_recover(data_dir: Path, *, change: bool, keep_tokens: bool) -> R
 async def _replay_and_recover(
     data_dir: Path, log: OfflineLog, *, change: bool, keep_tokens: bool
 ) -> RecoveryReport:
-    """Replay the log, and recover if `change` is set. This is async only because the coordinator needs a loop."""
+    """Replay the log, and recover if `change` is set. This includes the node's other partitions."""
     log.check_can_force_single_member()
-    settings = Settings(feature_level=schema().level)
-    stores = Stores(data_dir, settings, schema=schema())
-    try:
-        replica = Replica(stores, ClusterClock(SystemClock()), settings, schema())
-        log.replay(replica)
-        status, state = log.status(), replica.state
+    async with replayed_state(data_dir, log) as state:
+        status = log.status()
+        partitions = PartitionRecovery(data_dir, status.node_id, directory_of(state))
+        await partitions.inspect_all()
+        settlement = partitions.decide(state)
         lost = lost_write_commands(state, _REASON)
         site = load_site(data_dir) or NO_SITE
         counts = CredentialCounts() if keep_tokens else CredentialCounts.of(state)
@@ -153,6 +150,7 @@ async def _replay_and_recover(
             _report(status, state, lost),
             is_witness=site.is_witness,
             credentials_suspended=counts.tokens + counts.grants,
+            partition_lines=tuple(partitions.lines),
         )
         if not change:
             return report
@@ -160,12 +158,16 @@ async def _replay_and_recover(
         moved_to = _move_identity(data_dir)
         if site.is_witness:
             save_site(data_dir, site._replace(is_witness=False))
+        await partitions.stage(
+            settlement, previous_cluster_id(data_dir), keep_tokens=keep_tokens, is_alone=True
+        )
         removed = sorted(
             {*status.config.voters, *status.config.learners, *state.membership.members} - {status.node_id}
         )
         # The node creates a new identity, so it must trust nothing that the old cluster trusted.
         reset_trust = c.SetTrust(Trust(state.membership.trust.revision + 1))
-        commands = [*lost, *restart_commands(state), reset_trust, *(c.RemoveMember(id) for id in removed)]
+        commands = restart_directory(data_dir, state, settlement)
+        commands += [*lost, *restart_commands(state), reset_trust, *(c.RemoveMember(id) for id in removed)]
         commands += (
             each for _, service in background_services() for each in service.recovery_commands(state)
         )
@@ -174,8 +176,6 @@ async def _replay_and_recover(
         first_record = origin_audit_command(state, "recoverCluster", previous_cluster_id(data_dir))
         log.force_single_member([*encode_batches(state.now, commands), first_record])
         return replace(report, identity_kept_at=moved_to)
-    finally:
-        await stores.close()
 
 
 def _report(status: LogStatus, state: State, lost: list[c.Command]) -> RecoveryReport:

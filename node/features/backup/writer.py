@@ -30,6 +30,7 @@ from node.features.backup.format import (
     KEY_FILE_MAGIC,
     BackupEncoder,
     BackupHeader,
+    BackupPart,
     BackupSection,
     encode_frame,
 )
@@ -52,12 +53,13 @@ async def write_backup(
     with_keys: bool = False,
     with_audit: bool = False,
     cluster_id: str = "",
+    part: BackupPart | None = None,
     logs: AsyncIterator[Frame] | None = None,
 ) -> AsyncIterator[bytes]:
     """Yield a backup that includes everything acknowledged before the first chunk is requested.
 
     With `with_keys`, the key file comes first, if there is one (thaiyyal/api/backup.py). `with_audit` includes the
-    audit log segments on this node's disk. `logs` yields the step logs to include.
+    audit log segments on this node's disk. `logs` yields the step logs to include. A `part` always has a key file.
 
     `coordinator.serve()` must be running. Call `aclose` on the iterator if it is not read to the end.
 
@@ -87,9 +89,10 @@ async def write_backup(
             segments,
             cluster_id,
             lineage,
-            with_keys and bool(lineage),
+            with_keys and bool(lineage or part),
             lambda digest: coordinator.payloads.needs(digest),
             has_step_logs=logs is not None,
+            part=part,
         )
         try:
             while (piece := await loop.run_in_executor(worker, _next, pieces)) is not None:
@@ -154,6 +157,7 @@ def _pieces(
     is_needed: Callable[[bytes], bool],
     *,
     has_step_logs: bool,
+    part: BackupPart | None,
 ) -> Iterator[bytes]:
     key_encoder = BackupEncoder()
     throttle = _CpuThrottle()
@@ -169,6 +173,7 @@ def _pieces(
         cluster_id=cluster_id,
         audit_left_out=segments.left_out,
         has_step_logs=has_step_logs,
+        part=part,
     )
     head = encoder.head(header)
     payloads = BackupPayloads(copy.directory)

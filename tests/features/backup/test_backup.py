@@ -433,7 +433,16 @@ def test_a_backup_omits_only_the_tables_that_are_tied_to_the_old_cluster():
     left_out = {table.name for table in schema().tables if not table.is_copied}
     of_files = {"analytics_logs"}  # Backups do not contain their files.
     of_regions = {"drained_regions", "home_region", "drills"}  # These describe the members' locations.
-    assert left_out == {"members", "tokens", "removed_members", "trust", "sessions", *of_files, *of_regions}
+    assert left_out == {
+        "members",
+        "tokens",
+        "removed_members",
+        "trust",
+        "sessions",
+        "shared_data_confirmed",
+        *of_files,
+        *of_regions,
+    }
 
 
 async def test_an_empty_cluster_can_be_backed_up_and_restored(tmp_path):

@@ -120,7 +120,7 @@ def test_each_table_that_backups_omit_is_known_to_the_inventory():
         {"members", "tokens", "removed_members", "trust"},
         {"drained_regions", "home_region", "drills"},
     )
-    assert omitted == members | regions | {"analytics_logs", "sessions"}
+    assert omitted == members | regions | {"analytics_logs", "sessions", "shared_data_confirmed"}
 
 
 async def test_a_backup_sends_data_while_it_finds_no_new_step_logs(tmp_path):

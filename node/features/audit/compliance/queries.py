@@ -18,6 +18,7 @@ from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.partitions import (
     PartitionEvidenceCollector,
     merge_evidence,
+    pack_evidence,
 )
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files, sign_report_files
@@ -38,6 +39,16 @@ class ComplianceReportResult(Struct, frozen=True, array_like=True):
 
     progress: float
     packed: Plain = b""
+
+
+class CollectPartitionEvidence(Query[Plain], frozen=True, tag=2):
+    """Start or continue to collect a partition's evidence. The result is compressed JSON, or empty until then."""
+
+    method = "engine.reports"
+    period: ReportPeriod
+
+    async def execute(self, leader: Coordinator) -> Plain:
+        return await pack_evidence(leader, self.period)
 
 
 class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1):
@@ -75,7 +86,11 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
     async def _evidence(self, leader: Coordinator) -> ReportEvidence | float:
         """Return the evidence of all partitions that the report concerns, or the progress."""
         period, partitions = self.period, leader.singleton(PartitionEvidenceCollector)
-        others = await partitions.collect(leader, period) if self.has_partitions else {}
+        others = (
+            await partitions.collect(leader, period, CollectPartitionEvidence(period))
+            if self.has_partitions
+            else {}
+        )
         if others is None:
             return 0.0
         evidence = await collect_evidence(leader, period)

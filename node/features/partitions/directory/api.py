@@ -14,8 +14,9 @@ from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
+from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
 from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Partition, Survival
-from node.errors import Unavailable
+from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.queries import (
     CreatePartitionMutation,
@@ -23,11 +24,12 @@ from node.features.partitions.directory.queries import (
 )
 from node.features.partitions.directory.responses import PartitionView, view_of
 from node.features.partitions.placement.health import fetch_health
-from node.json_fields import Envelope
+from node.json_fields import Doc, Envelope
 
 TAG: Final = "cluster"
 
 _NAME: Final = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*", re.ASCII)
+_CLOSE_AUDIT_LOG_S: Final = 20.0
 partition_name_chars_max: Final = 40
 _REFRESH_S: Final = 1.0
 
@@ -84,10 +86,40 @@ async def create_partition(call: Call, body: PartitionBody) -> PartitionView:
     Permission.CLUSTER_ADMIN,
     problems=UPDATE_PROBLEMS,
 )
-async def delete_partition(call: Call) -> None:
-    """Delete a partition that has no tenants."""
+async def delete_partition(
+    call: Call,
+    *,
+    force: Annotated[bool, Doc("1 deletes the partition even if its audit log cannot be closed.")] = False,
+) -> None:
+    """Delete a partition that has no tenants.
+
+    Its audit log is first finalized, and archived if there is an archive. The audit record of the deletion has the
+    number and hash of its last record.
+    """
     call.check_level(LEVEL_0_23, "partitions")
-    await call.call_leader(DeletePartitionMutation(call.parameters["name"]))
+    name = call.parameters["name"]
+    await call.call_leader(DeletePartitionMutation(name, await _close_audit_log(call, name, force=force)))
+
+
+async def _close_audit_log(call: Call, name: str, *, force: bool) -> str:
+    """Return a description of the end of a partition's audit log. Raises `Conflict`."""
+    partitions = call.node.partitions
+    await partitions.refresh()
+    directory, default = partitions.directory, partitions.contexts.get(DEFAULT_PARTITION)
+    if name not in directory.partitions or any(each.partition == name for each in directory.tenants.values()):
+        return "its audit log was not closed"  # The command refuses the deletion.
+    if default is None:
+        raise Unavailable("this node is still starting")
+    try:
+        head = await default.partition_calls.call(name, CLOSE_AUDIT_LOG, b"", timeout_s=_CLOSE_AUDIT_LOG_S)
+    except ThaiyyalError as error:
+        if force:
+            return f"its audit log was not closed: {error.message}"
+        raise Conflict(
+            f"partition {name} was not deleted, because its audit log could not be closed ({error.message}). Try "
+            "again, or delete it with --force, which loses the records that are not archived"
+        ) from None
+    return head.decode(errors="replace")
 
 
 async def _view(call: Call, partition: Partition) -> PartitionView:

@@ -33,10 +33,11 @@ class DeletePartitionMutation(Mutation[None], frozen=True, tag=513):
 
     allowed_callers = "any node"
     name: str
+    audit_log: str = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.commands.propose(state.DeletePartition(self.name))
+            await leader.commands.propose(state.DeletePartition(self.name, self.audit_log))
         except NotFound:
             if not in_doubt:
                 raise

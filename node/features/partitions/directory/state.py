@@ -109,6 +109,7 @@ class DeletePartition(Command, frozen=True, tag=513):
 
     feature_level = LEVEL_0_23
     name: str
+    audit_log: str = ""  # describes the end of the partition's audit log, for that of `default`
 
     def apply(self, at: ApplyContext) -> None:
         if self.name == DEFAULT_PARTITION:
@@ -136,4 +137,4 @@ class DeletePartition(Command, frozen=True, tag=513):
         announce_change(at.state)
 
     def audit_description(self) -> AuditDescription:
-        return AuditDescription("deletePartition", self.name, "", True)
+        return AuditDescription("deletePartition", self.name, self.audit_log, True)
