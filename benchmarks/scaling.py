@@ -15,8 +15,9 @@ Counted: user and system CPU time for each execution, as the median of the round
 including its API and threads, without its child processes. *All processes* are all nodes and their child processes,
 such as runners and analytics ingesters. The load client is not counted.
 
-Nodes combine the requests that arrive together, so the cost of an execution falls as a partition's rate rises. The
-result therefore depends on `--rate` and `--batch`.
+Each figure includes the idle CPU time of the processes, which matters at low rates. Nodes combine the requests that
+arrive together, so the cost of an execution falls as a partition's rate rises. The result therefore depends on `--rate`
+and `--batch`.
 """
 
 from __future__ import annotations
@@ -69,11 +70,9 @@ async def prepare(cluster: Node, batch: int) -> list[Target]:
     for number, name in enumerate(NAMES):
         own = [node for node in nodes if node.get("region") == name]
         node = own[-1] if own else nodes[number]
-        port, leader_id = node["port"], node["node_id"]
+        port = node["port"]
         await create_partition(port, name, **({"within": [name]} if own else {}))
-        if await wait_for_voters(port, name, 3) != leader_id:
-            transfer = post("/v1/cluster/leadership", json.dumps({"to": leader_id}).encode())
-            await call(port, with_header(transfer, "Partition", name))
+        await wait_for_voters(port, name, 3)
         await call(port, post(f"/v1/tenants/{name}/move", json.dumps({"to": name}).encode()))
         await poll(port, get(f"/v1/tenants/{name}"), lambda tenant: tenant["partition"] != "default")
         await call(port, with_header(post("/v1/workflows", registration(_WORKLOAD)), "Tenant", name))
@@ -83,15 +82,20 @@ async def prepare(cluster: Node, batch: int) -> list[Target]:
             request = post("/v1/executions:batch", batch_body(_WORKLOAD, batch, wait_s=30))
         request = with_credentials("127.0.0.1", port, with_header(request, "Tenant", name))
         targets.append(Target(node["pid"], port, request))
+    await restore_leaders(targets)
     return targets
 
 
-async def check_leaders(targets: Sequence[Target]) -> None:
-    """Raise `UnexpectedResponse` if a leadership has moved, which invalidates the measurement."""
+async def restore_leaders(targets: Sequence[Target]) -> bool:
+    """Move each leadership to its target node, and return whether any was elsewhere."""
+    has_moved = False
     for name, target in zip(NAMES, targets, strict=True):
         status = await call(target.port, with_header(get("/v1/status"), "Partition", name))
         if status["raft"]["role"] != "leader":
-            raise UnexpectedResponse(f"the leader of {name} has changed; run again on an idle machine")
+            has_moved = True
+            transfer = post("/v1/cluster/leadership", json.dumps({"to": status["node_id"]}).encode())
+            await call(target.port, with_header(transfer, "Partition", name))
+    return has_moved
 
 
 async def send_at_rate(targets: Sequence[Target], *, rate: float, batch: int, seconds: float) -> int:
@@ -149,11 +153,13 @@ async def measure(chosen: argparse.Namespace) -> tuple[Cost, Cost]:
     ) as cluster:
         targets = await prepare(cluster, chosen.batch)
         await send_at_rate(targets, rate=chosen.rate, batch=chosen.batch, seconds=chosen.warm_up)
+        await restore_leaders(targets)
         one, three = [], []
         for _ in range(chosen.rounds):
             one.append(await cost_of(cluster, targets[:1], chosen))
             three.append(await cost_of(cluster, targets, chosen))
-            await check_leaders(targets)
+            if await restore_leaders(targets):
+                print("A leader changed during this round, which distorts it. Use an idle machine.")
     return Cost(*map(median, zip(*one, strict=True))), Cost(*map(median, zip(*three, strict=True)))
 
 

@@ -39,7 +39,7 @@ async def create_partition(port: int, name: str, **settings: Any) -> None:
     await call(port, post("/v1/cluster/partitions", json.dumps({"name": name, **settings}).encode()))
 
 
-async def wait_for_voters(port: int, name: str, voters: int) -> str:
-    """Wait until a partition has this many live voters, and return the ID of its leader."""
+async def wait_for_voters(port: int, name: str, voters: int) -> None:
+    """Wait until a partition has this many live voters."""
     request = with_header(get("/v1/cluster"), "Partition", name)
-    return str((await poll(port, request, lambda view: view["voters_live"] == voters))["leader_id"])
+    await poll(port, request, lambda view: view["voters_live"] == voters)

@@ -231,7 +231,7 @@ class NodeAssembly:
             lifecycle.push_async_callback(self.tracer.close, TRACE_FLUSH_S)
         if self.voter is not None:
             lifecycle.push_async_callback(self.voter.close)
-        self.runners = NodeWorker(
+        self.runners: NodeWorker = NodeWorker(
             settings,
             links,
             lifecycle,
@@ -247,7 +247,7 @@ class NodeAssembly:
             default=None if default is None else default.runners,
         )
         self.trust = self._create_trust(coordinator, voters, witnesses) if default is None else None
-        self.control = ClusterControl(
+        self.control: ClusterControl = ClusterControl(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
             version=VERSION,

@@ -65,7 +65,7 @@ class NodeStatusReporter:
             "node": {"version": VERSION, "node_id": links.node_id, "role": node.settings.cluster.role},
             "leader_known": links.watch.leader_id is not None,
             "loop_lag": self._lag.histogram,
-            "disk": measure_disk(node.settings.data_dir, node.payloads.store.bytes_stored),
+            "disk": self._measure_disk(),
             "link_totals": _link_totals(links.mesh.links()),
             "certificate_ends_at": links.identity_manager.identity.expires_at().timestamp(),
             "gossip": links.neighbours.figures(),
@@ -85,6 +85,20 @@ class NodeStatusReporter:
             }
             figures["voters_live"] = sum(map(links.neighbours.is_alive, log.voters))
         return figures | coordinator_metrics(node.voter.coordinator.leader)
+
+    def _measure_disk(self) -> dict[str, Any]:
+        """Return the disk figures, summed over the node's partitions. Only `default` reports them."""
+        node = self._node
+        if node.partition.number:
+            return {}
+        disk = measure_disk(node.settings.data_dir, node.payloads.store.bytes_stored)
+        for other in node.partitions.contexts.values():
+            if other.partition.number:
+                for part, size in measure_disk(other.data_dir, other.payloads.store.bytes_stored)[
+                    "parts"
+                ].items():
+                    disk["parts"][part] += size
+        return disk
 
 
 def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:

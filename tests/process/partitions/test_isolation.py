@@ -105,7 +105,7 @@ def test_a_damaged_partition_without_quorum_stops_no_other_and_recovers(cluster)
     check_runs(cluster.alive(), "eu")
 
 
-def test_a_graceful_stop_transfers_the_leadership_of_every_partition(cluster):
+def test_every_partition_has_a_leader_right_after_a_graceful_stop(cluster):
     name = cluster.name_of(partition_view(cluster.nodes["v0"], "us")["leader_id"])
     other = next(node for each, node in cluster.nodes.items() if each != name)
     assert cluster.nodes[name].stop() == 0
