@@ -13,7 +13,8 @@ the node that leads its tenant's partition. Rounds alternate between sending all
 
 Counted: user and system CPU time for each execution, as the median of the rounds. A *leader* is the whole node process,
 including its API and threads, without its child processes. *All processes* are all nodes and their child processes,
-such as runners and analytics ingesters. The load client is not counted.
+such as runners and analytics ingesters. The load client is not counted. Ingesters lag by up to 10 s, so part of their
+work falls into the next round. Use long rounds.
 
 Each figure includes the idle CPU time of the processes, which matters at low rates. Nodes combine the requests that
 arrive together, so the cost of an execution falls as a partition's rate rises. The result therefore depends on `--rate`

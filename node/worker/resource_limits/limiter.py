@@ -139,7 +139,7 @@ class ResourceLimiter:
         Each uses a whole CPU while it loads, however small its step is, so more would slow them all down.
         """
         self.shared_pids: list[Callable[[], Iterable[int]]] = []
-        """For each pool of the node, a function that returns the process IDs of its shared runners."""
+        """The functions that return the process IDs of the shared runners, one for each pool of the node."""
         self._free = Counter(amounts_of(size))
         self._queue: dict[
             Callable[[], None], ResourceSize
