@@ -18,7 +18,7 @@ from node.coordinator.state.store.stores import Stores
 from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.partitions.moves.parts import Move
-from node.features.partitions.moves.state import BeginImport, OpenTenant, RefuseTenant
+from node.features.partitions.moves.state import BeginImport, ConfirmArrival, OpenTenant, RefuseTenant
 from node.features.partitions.tenant_files import cleanup, history
 from node.features.partitions.tenant_files.background import TenantFileCleaner
 from node.features.partitions.tenant_files.history import HistoryPart
@@ -86,6 +86,7 @@ class Attempt:
         await self.part.finish()
         self.part.close()
         await self.target.commands.propose(OpenTenant(self.move.tenant, self.move.epoch, self.commands, []))
+        await self.target.commands.propose(ConfirmArrival(self.move.tenant, self.move.epoch))
 
 
 async def rows_of(rig, tenant):
@@ -95,7 +96,7 @@ async def rows_of(rig, tenant):
 
 async def stored_rows(stores, tenant):
     numbers = await stores.query_history(tenant_history.numbers_after, tenant, 0)
-    return (await stores.query_history(tenant_history.read_executions, numbers, (), 1 << 30)).rows
+    return (await stores.query_history(tenant_history.read_executions, numbers, 1 << 30)).rows
 
 
 async def events_of(rig, number):

@@ -577,6 +577,7 @@ class Stores:
             self._accepted_at_flush = state.accepted
             job, self._job = self._job, None
             if job is not None:
+                self._plans_known.clear()  # Its plans may not have been written.
                 self._ended = job.ended + self._ended
                 self._imported = job.imported + self._imported
                 self._audited = job.audited + self._audited

@@ -69,12 +69,11 @@ def tenants_of(connection: sqlite3.Connection, ids: Sequence[str]) -> dict[str, 
     return {id: name_of(workflow)[0] for id, workflow in found}
 
 
-def read_executions(
-    connection: sqlite3.Connection, numbers: Sequence[int], plans_known: Collection[bytes], bytes_max: int
-) -> HistoryPage:
+def read_executions(connection: sqlite3.Connection, numbers: Sequence[int], bytes_max: int) -> HistoryPage:
     """Return those of the executions that exist, lowest number first, up to the one that reaches `bytes_max`.
 
-    The page's `below` is the lowest number that did not fit, or None.
+    The page's `below` is the lowest number that did not fit, or None. Every page has its plans, because a replica may
+    skip the earlier pages. The first plan does not count, or a large one would leave room for only one execution.
     """
     listed, below, size = f"executions WHERE number IN {_LISTED}", None, 0
     sizes = "number, length(record) + coalesce(length(tags), 0) + coalesce(length(error), 0), hex(plan)"
@@ -84,10 +83,10 @@ def read_executions(
             below = number
             break
         size += length + _ROW_BYTES
-        if (name := bytes.fromhex(plan)) not in plans_known and name not in plans:
+        if (name := bytes.fromhex(plan)) not in plans:
             for row in connection.execute("SELECT hash, control, payload FROM plans WHERE hash = ?", (name,)):
                 plans[name] = HistoryPlan(*row)
-                size += len(row[1]) + len(row[2])
+                size += len(row[1]) + len(row[2]) if len(plans) > 1 else 0
     times = ", ".join(map(_exact, ("created_at", "started_at", "finished_at")))
     columns = (
         f"number, id, status, workflow_id, {times}, tags, error, steps_total, steps_done, hex(plan), hex(record), "

@@ -210,6 +210,8 @@ class _Batch:
             self._removals[key] = max(known[0], rewritten_at), max(known[1], x.finished_at)
 
     def _skip_unreadable(self, number: int, ended_at: float, error: Exception) -> None:
+        if not self._history.execute("SELECT 1 FROM executions WHERE number = ?", (number,)).fetchone():
+            return  # It has just been deleted with its plan, because its tenant has moved.
         with self._shelf.catalog.transaction():
             self._shelf.catalog.add_gap(DataGap(ended_at, ended_at, "unreadable"))
         if not any(message.event == "analytics.unreadable" for message in self._shelf.log_messages):

@@ -31,7 +31,6 @@ class HistoryPart(MovePart):
         super().__init__(move)
         self._numbers = execution_numbers(move)
         self._sent = 0  # a position in `ExecutionNumbers.assigned`
-        self._plans: set[bytes] = set()
         self._has_sent_records = False
         self._ended: set[int] = set()
         self._events: dict[int, int] = {}  # the first new event of each recording
@@ -105,11 +104,10 @@ class HistoryPart(MovePart):
         """Send these executions, and these recordings from the given events on."""
         query = self.move.leader.stores.query_history
         while ended or events:
-            page = await query(tenant_history.read_executions, ended, self._plans, _PAGE_BYTES)
+            page = await query(tenant_history.read_executions, ended, _PAGE_BYTES)
             recordings = await query(tenant_history.read_recordings, events, _PAGE_BYTES)
             if page.rows or recordings.heads:
                 await self.move.send(await self._renumbered(page, recordings))
-            self._plans.update(plan.hash for plan in page.plans)
             ended = [number for number in ended if page.below is not None and number >= page.below]
             if recordings.next is None:
                 events = {}

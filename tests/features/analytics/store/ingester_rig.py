@@ -32,6 +32,7 @@ class Voter(Source):
         self.cluster_id = "one"
         self.unread_before = math.inf
         self.history_until = 0.0
+        self.departed: dict[str, jobs.DepartedTenant] = {}
         self.said: list[jobs.IngesterLogMessage] = []
         self.fails_with = failed(code="declined")
         if notes:
@@ -62,6 +63,7 @@ class Voter(Source):
             settings.analytics_bytes_max,
             self.unread_before,
             self.history_until,
+            self.departed,
         )
         with self._working() as work:
             done = self.keeper.run_job(chore, bounds, work)
@@ -99,7 +101,7 @@ class Voter(Source):
     def ids(self):
         return [id for (id,) in self.sql("SELECT id FROM executions ORDER BY number")]
 
-    def adopt(self, other, part, spoil=None):
+    def adopt(self, other, part, spoil=None, source=None):
         """Copy a part from another voter, as a node does."""
         copy = self.folder / "copy"
         copy.mkdir(exist_ok=True)
@@ -107,7 +109,7 @@ class Voter(Source):
             shutil.copy(other.folder / part.path(file.table), copy)
         if spoil:
             spoil(copy / part.file_name("steps"))
-        return self.do(jobs.AdoptPart(part, "copy")).value
+        return self.do(jobs.AdoptPart(part, "copy", source)).value
 
     @contextlib.contextmanager
     def _working(self):
