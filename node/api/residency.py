@@ -31,10 +31,7 @@ _URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/\[\]%-]{1,300}", re.ASCII)
 def outside_region_error(partitions: LocalPartitions, partition: Partition, region: str) -> OutsideRegion:
     """Return the refusal of a node in `region`, with the URLs of the nodes that may serve the partition."""
     default = partitions.contexts.get(DEFAULT_PARTITION)
-    if default is None:
-        there, urls = "", []
-    else:
-        there, urls = _urls_of(default, partition)
+    there, urls = ("", []) if default is None else _urls_of(default, partition)
     error = OutsideRegion(
         f"the data of partition {partition.name} must stay in {', '.join(partition.within)}, and this node is "
         f"in {region or 'no region'}"
@@ -62,7 +59,7 @@ def _urls_of(node: NodeContext, partition: Partition) -> tuple[str, list[str]]:
             if _URL.fullmatch(url := f"{scheme}://{meta.api_address}"):
                 direct.setdefault(site.region, set()).add(url)
     region = min(public.keys() | direct.keys(), key=lambda name: (name != partition.home, name), default="")
-    urls = list(public.get(region) or direct.get(region, ()))
+    urls = list(public.get(region) or direct.get(region) or ())
     return region, random.sample(urls, min(len(urls), region_urls_max))
 
 

@@ -31,7 +31,7 @@ class UploadAbortingResponse(aiohttp.ClientResponse):
         if invitation is None:
             return await super().start(connection)
         timer = asyncio.get_running_loop().call_later(
-            _INVITATION_WAIT_S, lambda: invitation.done() or invitation.set_result(True)
+            _INVITATION_WAIT_S, lambda: None if invitation.done() else invitation.set_result(True)
         )
         try:
             return await super().start(connection)

@@ -358,6 +358,8 @@ class ClusterConnection:
             try:
                 return await self._attempt(target, *request)
             except _Misdirected as error:
+                if not error.urls:  # The node is starting, or the region is down.
+                    raise _Repeatable(error, 0.0, change_address=True, definite=True) from None
                 hops += 1
                 self._follow(address, target, error, hops)
 
