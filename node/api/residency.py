@@ -19,7 +19,7 @@ from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
 from node.errors import OutsideRegion, Unavailable
 from node.sites import site_of
 
-region_urls_max: Final = 8
+_REGION_URLS_MAX: Final = 8
 """The maximum number of URLs that a node names when it refuses a tenant of another region."""
 DIRECTORY_WAIT_S: Final = 10.0
 """The time that a request with a body waits for the first directory after the node has started."""
@@ -60,7 +60,7 @@ def _urls_of(node: NodeContext, partition: Partition) -> tuple[str, list[str]]:
                 direct.setdefault(site.region, set()).add(url)
     region = min(public.keys() | direct.keys(), key=lambda name: (name != partition.home, name), default="")
     urls = list(public.get(region) or direct.get(region) or ())
-    return region, random.sample(urls, min(len(urls), region_urls_max))
+    return region, random.sample(urls, min(len(urls), _REGION_URLS_MAX))
 
 
 class DirectoryGate:

@@ -31,7 +31,7 @@ _TIMEOUT_S: Final = 1.5
 
 
 class RegionInPartition(Struct, frozen=True, kw_only=True):
-    """What the leader of one partition reports about a region."""
+    """The report of one partition's leader about a region."""
 
     leads: bool
     why_not_drained: str
