@@ -60,8 +60,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         items[:] = [
             item
             for item in items
-            if {"tenant", "served"} & set(getattr(item, "fixturenames", ()))
-            == {"tenant"}  # `served` never routes.
+            if "tenant" in getattr(item, "fixturenames", ())
             and not item.get_closest_marker("default_partition")
         ]
 

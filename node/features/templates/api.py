@@ -23,6 +23,7 @@ from node.api.responses.problems import invalid_query, invalid_value
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import query_partitions
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.authorization import evaluator
 from node.authorization.permissions import Permission
@@ -40,7 +41,7 @@ from node.features.templates.instantiation.api import (
     use_template,
 )
 from node.features.templates.publishing.api import find_secrets, get_drawn_sample
-from node.features.templates.queries import CatalogueListing, RemoveCatalogueMutation
+from node.features.templates.queries import CatalogueListing, CheckCanAddCatalogue, RemoveCatalogueMutation
 from node.features.templates.render import CatalogueView
 from node.features.templates.state import BUILT_IN
 from node.json_fields import Count, Doc, Envelope
@@ -246,6 +247,10 @@ async def add_catalogue(call: Call, body: CatalogueBody) -> CatalogueView:
     source = parse_catalogue_source(body, call.caller.tenant)
     if body.cluster:
         await _check_may_change_for_cluster(call)
+        if call.node.partitions.directory.partitions:  # A tenant in any partition may have taken the name.
+            found = await query_partitions(call, CheckCanAddCatalogue(CLUSTER, body.name))
+            for why in filter(None, found.complete().values()):
+                raise Conflict(why)
     owner = CLUSTER if body.cluster else call.caller.tenant
     await _service_for_fetching(call).syncer.add(
         owner, body.name, source, body.folder, by=call.caller.subject

@@ -10,6 +10,7 @@ import asyncio
 import atexit
 import contextlib
 import inspect
+import os
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -18,6 +19,7 @@ from typing import Any, TypeVar
 from unittest.mock import patch
 
 import aiohttp
+import pytest
 
 from node.api.auth.authentication import Authenticator
 from node.api.server import ApiServer
@@ -27,7 +29,7 @@ from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Overloaded, ThaiyyalError
-from tests.support.nodes.embedded_node import Tenant
+from tests.support.nodes.embedded_node import PARTITION_VARIABLE, Tenant
 from thaiyyal._transport.credentials import credential_directories, credential_file_name
 
 T = TypeVar("T")
@@ -184,6 +186,8 @@ async def serve(
 
     `facts` overrides fields of /v1/status, and `replaced` overrides fields of `ApiDependencies`.
     """
+    if os.environ.get(PARTITION_VARIABLE):
+        pytest.skip("this server runs only the partition `default`")
     node, own_api = tenant.node, tenant.node.api
     parts = replace(own_api.node, **{"authenticator": Authenticator(open_to_all=True), **replaced})
     engine, admin, audited = EngineSpy(parts.engine), AdminSpy(parts.admin), []
