@@ -99,6 +99,7 @@ def test_the_limits_of_workflows_and_steps_are_listed(tenant):
             client.terminate(id)
 
 
+@pytest.mark.default_partition
 def test_a_paused_queue_needs_action_once_tasks_wait(tenant):
     def listed():
         found = tenant.node.request("GET", "/v1/blockers")["blockers"]
@@ -128,6 +129,7 @@ def test_a_full_quota_is_listed_for_its_tenant_and_the_cluster_admin_only(tenant
             admin.access.set_quota(name, executions_live_max=None)
 
 
+@pytest.mark.default_partition
 def test_a_full_store_of_idempotency_keys_is_listed(tenant):
     state = tenant.node.parts.voter.coordinator.state
     state.dedupe.counts[tenant.name] = state.limits.dedupe_keys_max
