@@ -6,6 +6,8 @@ import json
 from dataclasses import replace
 from urllib.request import Request, urlopen
 
+import pytest
+
 from cli.doctor import blocker_checks
 from tests.waiting import eventually
 
