@@ -469,6 +469,8 @@ class ApiServer:
                             route, parameters, request.headers, identified
                         )
                         set_caller(caller)
+                        if credentials is not None:  # The partition may have started only now.
+                            self._record_login(caller)
                         if route.scope == "tenant":
                             routing.check_replica(authorizer, caller)
                         logged_partition.set(
@@ -584,7 +586,10 @@ class ApiServer:
                 self.run(server.change_requests.pass_on(login), name="api.login_seen")
 
     def _record_login(self, caller: Caller) -> None:
-        self.routing.home_of(caller.tenant)._activity.record_login(caller, time.monotonic())
+        """Record a login in the partition of its tenant, if this node runs it."""
+        partition = self.routing.partitions.directory.placement_of(caller.tenant).partition
+        if (server := self.routing.servers.get(partition)) is not None:
+            server._activity.record_login(caller, time.monotonic())
 
     async def _create_change_request(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
