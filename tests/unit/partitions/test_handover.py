@@ -11,38 +11,18 @@ from collections import Counter
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.apply import apply
-from node.coordinator.run.handover import change_home, handed_keys
-from node.coordinator.state.cluster.tenant_homes import TenantHome
-from node.coordinator.state.commands import InternalCommand
+from node.coordinator.run.handover import handed_keys
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.errors import NotLeader, Unavailable, WrongPartition
 from node.features.partitions.handover.background import OutcomeRelay
 from node.worker.messages import AttemptLoss
+from tests.support.rigs.handover_rig import change
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import chain, done, failed, put, retrying, stopped, waits
 
 WRITES = chain(2, effect="write")
 READS = chain(1, policy=retrying(3))
 PLANS = {"writes": WRITES, "reads": READS}
-
-
-class ChangeHome(InternalCommand, frozen=True):
-    is_part_of_move = True
-    home: TenantHome
-    running: tuple = ()
-
-    def apply(self, t):
-        change_home(t, "shop", self.home, self.running)
-
-
-def change(cluster, phase, running=()):
-    """Change the tenant's phase on every replica, as an entry of the log would."""
-    batch = c.Batch(
-        cluster.coordinator.cluster_clock.now(), 0.5, 0, [ChangeHome(TenantHome(1, phase, "other"), running)]
-    )
-    for node in cluster.nodes.values():
-        node.coordinator._on_applied(batch, apply(node.coordinator.state, batch))
 
 
 class Move:
