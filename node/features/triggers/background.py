@@ -106,7 +106,7 @@ class ScheduleService(BackgroundService):
         self._due: dict[Key, None] = {}
         self._refused: dict[Key, str] = {}  # The last error that prevented each start.
         self._wake = asyncio.Event()
-        self._is_new_leader = False
+        self._is_new_leader = self._has_new_tenant = False
         self._counts = {"started": 0, "skipped": 0, "missed": 0, "refused": 0}
         self.backfill_runner = (
             BackfillRunner(coordinator, call_leader, start) if coordinator is not None else None
@@ -117,7 +117,7 @@ class ScheduleService(BackgroundService):
         if coordinator is not None:
             coordinator.leader.timers.listeners[NAME] = self._on_alarms
             coordinator.leader.on_leadership_change.append(self._on_leadership_change)
-            coordinator.leader.on_tenants_changed.append(partial(self._on_leadership_change, True))
+            coordinator.leader.on_tenants_changed.append(self._on_tenants_changed)
 
     def _on_alarms(self, rows: list[str]) -> None:
         self.enqueue(key_of_timer(row) for row in rows)
@@ -125,6 +125,10 @@ class ScheduleService(BackgroundService):
     def enqueue(self, keys: Any) -> None:
         """Queue schedules that may need a decision."""
         self._due.update(dict.fromkeys(keys))
+        self._wake.set()
+
+    def _on_tenants_changed(self) -> None:
+        self._has_new_tenant = True
         self._wake.set()
 
     def _on_leadership_change(self, is_leader: bool) -> None:
@@ -164,6 +168,9 @@ class ScheduleService(BackgroundService):
                 if self._is_new_leader:
                     self._is_new_leader = False
                     await asyncio.sleep(ROW_TIMERS_DELAY_S)
+                    await self._enqueue_outdated(coordinator)
+                if self._has_new_tenant:
+                    self._has_new_tenant = False
                     await self._enqueue_outdated(coordinator)
                 while self._due and coordinator.is_leading:
                     keys = list(islice(self._due, BATCH_SIZE_MAX))
