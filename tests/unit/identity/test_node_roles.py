@@ -57,6 +57,10 @@ VOTERS_ONLY = {
     "call.admin.replace_trust",
     "call.admin.backup",
     "call.access.create",
+    "call.partitions.balance",
+    "call.partitions.move_commit",
+    "call.partitions.shared",
+    "call.partitions.shared_rows",
 }
 
 
