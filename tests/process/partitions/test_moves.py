@@ -205,3 +205,15 @@ def test_a_tenant_is_recovered_at_the_source_and_the_returning_target_runs_nothi
     load.check()
     assert "discardTenant" in audited(cluster, "doomed", "lost")
     assert request(node, "DELETE", "/v1/cluster/partitions/doomed")[0] == 204
+
+
+def test_a_new_partition_accepts_a_tenant_only_once_it_has_its_voters(cluster):
+    node = cluster.nodes["w0"]
+    node.request("POST", "/v1/cluster/partitions", {"name": "new"})
+    eventually(
+        lambda: request(node, "POST", "/v1/tenants/early/move", {"to": "new"})[0] != 409,
+        timeout_s=90,
+        every_s=0.2,
+    )
+    assert partition_view(node, "new")["voters"] == 3
+    assert ended(cluster, "early") == ("new", "completed")
