@@ -13,7 +13,7 @@ from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
-from node.coordinator.run.tenant_fence import check_served
+from node.coordinator.run.tenant_fence import served_part
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import AttemptKey
@@ -157,7 +157,7 @@ class Leader:
 
     async def propose(self, command: c.Command, size: int = 0, caller: Caller | None = None) -> Any:
         self.state.tenant_homes.check_caller(caller)
-        check_served(self.state, command, caller.tenant if caller else None)
+        command = served_part(self.state, command, caller.tenant if caller else None)
         return await self.submit(command)
 
     # ---- Tasks and timers
