@@ -81,4 +81,5 @@ async def test_actions_are_named_after_api_operations(served: Served) -> None:
     own = {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall", "readData", "finishErasure"}
     own |= {"dropAuditRecords", "findAuditRecords", "failAuditArchive", "judgeRelease", "judgeSuggestions"}
     own |= {"changeNodeSettings", "expireApiToken", "auditStreamDown", "keepReportState", "reviewAccess"}
+    own |= {"executeChangeRequest"}
     assert actions - operations <= own, "no call of the API does these"
