@@ -132,7 +132,7 @@ class RowMover(Generic[K, R]):
 
     def convert(self, row: R, conversion: Conversion) -> R:
         """Return the row as the target must store it. The given row must not change."""
-        return conversion.times(row, *self._times) if self._times else row  # type: ignore[no-any-return]
+        return conversion.times(row, *self._times) if self._times else row
 
     def encode(self, key: K, row: R) -> Columns:
         """Return the columns of a row."""

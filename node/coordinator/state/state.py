@@ -156,7 +156,7 @@ class State(TableOwner):
         self.rights = RbacTables()
         self.requests = ChangeRequests()
         self.paused_queues: Rows[str, PauseInfo] = Rows()  # their tasks are not dispatched
-        self.limits = Limits()
+        self.limits: Limits = Limits()
         self.level: int = BASE_LEVEL  # the cluster feature level; never decreases
         self._rules = rules_in_force(self.level, self.limits)
         # for the store; not part of what is compared between replicas
