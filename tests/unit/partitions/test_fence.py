@@ -38,7 +38,7 @@ CLUSTER_COMMANDS = {
     # These concern the whole cluster or partition.
     *("Configure", "SetPrices", "AddPackage", "RemovePackage", "RecordNodeSettings", "ReportCalls"),
     *("CreateApiToken", "ConfirmApiToken", "RevokeApiToken", "ExpireApiToken", "ApiTokensUsed"),
-    *("StartScrub", "ConfirmScrub", "RecordReplicaNodes"),
+    *("StartAdoptedPartition", "StartScrub", "ConfirmScrub", "RecordReplicaNodes"),
     # Tenants share definitions, and these two leave the used ones alone.
     *("PutDefinition", "DropDefinitions"),
     # These delete only what has expired. The payloads of a tenant that is not served do not expire.
