@@ -145,6 +145,9 @@ nav: # An entry without a title uses the first heading of its page.
           - operations/resource-usage.md
       - Regions:
           - operations/regions.md
+          - operations/partitions.md
+          - operations/moving-tenants.md
+          - operations/data-residency.md
           - operations/multi-region-deployment.md
   - Security and compliance:
       - security/README.md
