@@ -332,7 +332,7 @@ class State(TableOwner):
         self.executions.wake(x)
         self.add_trigger_run(x)
         self.business_keys.add(x)
-        if self.on_wake is not None:
+        if self.on_wake is not None and x.tenant not in self.tenant_homes.fenced:
             self.on_wake(x)
 
     def before_change(self, execution: Execution) -> None:

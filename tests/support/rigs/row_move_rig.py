@@ -142,10 +142,10 @@ class RowMove:
             payloads=SimpleNamespace(read=_no_chunks),
         )
         leader = _leader(source, meanwhile)
-        move = Move(tenant, epoch, "target", self.clock_offset_s, self._node, leader, self._send)
+        move = Move(tenant, epoch, "target", self.clock_offset_s, self._node, leader, self.send)
         self._parts = PayloadPart(move), RowsPart(move)
 
-    async def _send(self, *commands: Any) -> bytes:
+    async def send(self, *commands: Any) -> bytes:
         for command in commands:
             self.sent.append(
                 replace(command, ticket=ImportTicket(self.tenant, self.epoch, len(self.sent) + 1))

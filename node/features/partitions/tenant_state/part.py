@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from node.cluster.background import NodeContext
     from node.coordinator.interface.leader import Coordinator
 
-COMMAND_ROWS: Final = 1000
-"""The most rows in one command. Applying 1,000 executions takes about 30 ms."""
+COMMAND_ROWS: Final = 500
+"""The most rows in one command. Storing or deleting that many executions takes about 20 ms."""
 COMMAND_BYTES: Final = 256 * 1024
 """The size from which a command takes no further row."""
 _TRIES_MAX: Final = 5
