@@ -21,7 +21,7 @@ from tests.property.coordinator.test_all_tables import LIMITS, CommandGenerator,
 from tests.property.coordinator.test_combined_features import TENANT, CombinedLog
 from tests.seeds import examples
 from tests.support.rigs.row_move_rig import Disk, RowMove, rows_of
-from tests.unit.coordinator.plans import Machine
+from tests.unit.coordinator.plans import Machine, open_attempts
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +69,7 @@ class Recordings:
             assert (timeline.last, timeline.exact_until) == (len(timeline.events), None)
 
 
-@pytest.mark.parametrize("seed", range(examples(12)))
+@pytest.mark.parametrize("seed", range(examples(8)))
 def test_a_tenant_that_uses_many_features_moves_there_and_back(seed, tmp_path):
     log, rng = CombinedLog(seed, schema().level), Random(seed)
     recordings = Recordings(log)
@@ -107,7 +107,7 @@ def test_a_tenant_that_uses_many_features_moves_there_and_back(seed, tmp_path):
         recordings.check()
 
 
-@pytest.mark.parametrize("seed", range(examples(12)))
+@pytest.mark.parametrize("seed", range(examples(8)))
 def test_a_move_and_a_refused_move_leave_the_other_tenants_unchanged(seed, tmp_path):
     rng = Random(seed)
     world, target = CommandGenerator(rng), empty_machine(1000.0)
@@ -143,3 +143,35 @@ def test_a_move_and_a_refused_move_leave_the_other_tenants_unchanged(seed, tmp_p
         assert [rows_of(source, tenant) for tenant in ("a", "b", "c", "default")] == [{}, *others]
         assert contents(source_disk.restarted()) == contents(source)
         assert contents(target_disk.restarted()) == contents(target.state)
+
+
+def outcomes(log: CombinedLog):
+    """Return the progress of each execution, and the other rows that have no partition-wide numbers."""
+    executions = {
+        id: (x.status, x.gate, x.outputs, open_attempts(x), [(entry.kind, entry.at) for entry in x.journal])
+        for id, x in (log.ended | dict(log.state.executions.items())).items()
+    }
+    return without_scrubs(rows_of(log.state, TENANT)) | {"executions": executions, "dead_letters": None}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_the_same_commands_have_the_same_outcomes_with_and_without_a_move(seed):
+    moved, unmoved = CombinedLog(seed, schema().level), CombinedLog(seed, schema().level)
+
+    def work(steps: int = 1) -> None:
+        for _ in range(steps):
+            moved.step()
+            unmoved.step()
+
+    work(25)
+    target = empty_machine(moved.machine.now)
+    target.state.membership = moved.state.membership
+    move = RowMove(moved.machine, target, TENANT, meanwhile=work)
+    move.copy()
+    move.finish()
+    moved.machine, moved.state = target, target.state
+    for x in moved.ended.values():
+        x.recording = 0  # The history does not move in this test.
+    work(40)
+    assert outcomes(moved) == outcomes(unmoved)

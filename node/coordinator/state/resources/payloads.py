@@ -7,7 +7,7 @@ command deletes a payload, and a replica deletes only the files of payloads that
 
 Each payload belongs to one tenant, and only that tenant's executions may refer to it. The wheels of step packages
 belong to the cluster (`CLUSTER`), so only packages refer to them (packages.py). The rows of features can also refer to
-payloads (`Rows.referred_payloads`).
+payloads (`Rows.payloads_of`).
 
 This module is pure, and only `apply` changes the table. `references` and `uses` are derived from the executions and the
 rows.
