@@ -96,7 +96,7 @@ def test_the_state_of_a_tenant_works_after_moves_in_both_directions_and_a_restar
     assert shop.dead_letters() == letters
     shop.call("POST", f"/v1/dead-letters/{letter}/purge", {})
     assert [each["name"] for each in shop.call("GET", "/v1/secrets")["secrets"]] == ["TOKEN"]
-    [child] = shop.call("GET", "/v1/executions?workflow_id=child")["executions"]
+    [child] = shop.call("GET", "/v1/executions?workflow=child")["executions"]
     for id in (child["id"], customers[1]):
         shop.call("POST", f"/v1/executions/{id}/signals/go", {})
     for id in (parent, customers[1]):

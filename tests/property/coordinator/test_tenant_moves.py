@@ -27,6 +27,7 @@ from tests.unit.coordinator.plans import Machine, open_attempts
 @pytest.fixture(autouse=True)
 def small_commands(monkeypatch):
     monkeypatch.setattr(part, "COMMAND_ROWS", 7)
+    monkeypatch.setattr(part, "PURGE_ROWS", 7)
 
 
 def empty_machine(now: float) -> Machine:

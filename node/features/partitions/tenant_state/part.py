@@ -35,7 +35,9 @@ if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
 COMMAND_ROWS: Final = 500
-"""The most rows in one command. Storing or deleting that many executions takes about 20 ms."""
+"""The most rows in one import. Storing that many executions takes about 15 ms."""
+PURGE_ROWS: Final = 200
+"""The most rows in one purge. Deleting a sleeping execution needs several reads from disk."""
 COMMAND_BYTES: Final = 256 * 1024
 """The size from which a command takes no further row."""
 _TRIES_MAX: Final = 5
@@ -86,7 +88,7 @@ class RowsPart(MovePart):
         check = CheckTenantFits(await measure_tenant(self._state, move.tenant))
         await move.node.partition_calls.query(move.target, check, timeout_s=_QUERY_TIMEOUT_S)
         await self._numbers.assign_new()
-        async for keys in _scan(self._state, move.tenant):
+        async for keys in _scan(self._state, move.tenant, COMMAND_ROWS):
             await self._send(keys)
         self._has_scanned = True
 
@@ -157,22 +159,22 @@ class RowsPart(MovePart):
 
     @classmethod
     async def purge(cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int) -> None:
-        async for found in _scan(leader.state, tenant):
+        async for found in _scan(leader.state, tenant, PURGE_ROWS):
             keys: dict[str, list[Any]] = {}
             for name, key in found:
                 keys.setdefault(name, []).append(key)
             await leader.commands.propose(PurgeRows(tenant, epoch, keys), size=len(encode(keys)))
 
 
-async def _scan(state: State, tenant: str) -> AsyncIterator[list[RowKey]]:
-    """Yield the keys of all of a tenant's rows, at most `COMMAND_ROWS` at a time."""
+async def _scan(state: State, tenant: str, count_max: int) -> AsyncIterator[list[RowKey]]:
+    """Yield the keys of all of a tenant's rows, at most `count_max` at a time."""
     keys: list[RowKey] = []
     for name, mover in movers_of(state).items():
         for page in mover.pages(state, tenant):
             keys += [(name, key) for key in page]
-            while len(keys) >= COMMAND_ROWS:
-                yield keys[:COMMAND_ROWS]
-                del keys[:COMMAND_ROWS]
+            while len(keys) >= count_max:
+                yield keys[:count_max]
+                del keys[:count_max]
             await asyncio.sleep(0)
     if keys:
         yield keys
