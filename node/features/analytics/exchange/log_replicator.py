@@ -200,7 +200,9 @@ class _LogReconciler:
                     "tenant": row.converted.part.tenant,
                     "error": reason,
                 }
-                log.warning("an imported log is missing on this node; retrying later", extra=about)
+                is_moving = self._node.partitions.directory.placement_of(row.converted.part.tenant).target
+                level = logging.DEBUG if is_moving else logging.WARNING
+                log.log(level, "an imported log is missing on this node; retrying later", extra=about)
         return reasons
 
     async def _catch_up(self) -> None:
