@@ -58,6 +58,7 @@ def _history(path: Path, size: int) -> Figures:
             audited=[],
             recorded=[],
             recorded_events=[],
+            imported=[],
             ended=[],
             exemptions=NO_EXEMPTIONS,
             index=first,

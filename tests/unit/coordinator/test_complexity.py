@@ -175,6 +175,7 @@ class PopulatedHistory:
             audited=audited,
             recorded=[],
             recorded_events=[],
+            imported=[],
             ended=[],
             exemptions=NO_EXEMPTIONS,
             index=first,
