@@ -159,7 +159,7 @@ class RowMover(Generic[K, R]):
     def decode(self, columns: Columns) -> tuple[K, R]:
         """Return the key and the row that `encode` was given."""
         count = self.table.keys
-        return columns[:count] if count > 1 else columns[0], self.table.unpack(columns[count:])
+        return columns[:count] if count > 1 else columns[0], self.table.unpack(columns[count:])  # type: ignore[return-value]
 
     def store(self, state: State, key: K, row: R | None) -> None:
         """Add, replace or delete a row, and update the reference counts of definitions and payloads."""
