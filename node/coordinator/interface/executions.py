@@ -29,6 +29,7 @@ from node.coordinator.state.executions.program import (
 )
 from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
 from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.executions.sleep import timers_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.flow_control.slots import (

@@ -35,7 +35,7 @@ TARGET_NUMBER = 7
 def commit(machine: Machine, command: c.Command) -> Any:
     """Apply one command from its encoded form, check the invariants, and return its result or raise `Conflict`."""
     batch = schema().decode(c.encode(c.Batch(machine.now, 0.5, 0, [command], [])))
-    fx = apply(machine.state, batch)
+    fx = machine.fx = apply(machine.state, batch)
     check_invariants(machine.state)
     assert not any([fx.ready, fx.timers, fx.finished, fx.letters, fx.workflows, fx.moves])
     if isinstance(fx.answers[0], CommandRefused):

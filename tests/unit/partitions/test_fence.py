@@ -24,7 +24,6 @@ from tests.unit.coordinator.plans import Machine, chain, done, image
 PLAN = chain(2)
 
 CLUSTER_MODULES = (
-    "run.commands.members",
     "access.sessions.state",
     "access.workload_identity.state",
     "audit.log.state",
@@ -38,6 +37,16 @@ CLUSTER_COMMANDS = {
     # These concern the whole cluster or partition.
     *("Configure", "SetPrices", "AddPackage", "RemovePackage", "RecordNodeSettings", "ReportCalls"),
     *("CreateApiToken", "ConfirmApiToken", "RevokeApiToken", "ExpireApiToken", "ApiTokensUsed"),
+    *(
+        "AdmitMember",
+        "MemberUp",
+        "MemberDown",
+        "PauseMember",
+        "DrainMember",
+        "DrainMemberWithin",
+        "RemoveMember",
+    ),
+    *("CreateToken", "RevokeToken", "SetTrust", "RaiseLevel", "PauseQueue", "CountNodeTime"),
     *("StartAdoptedPartition", "StartScrub", "ConfirmScrub", "RecordReplicaNodes"),
     # Tenants share definitions, and these two leave the used ones alone.
     *("PutDefinition", "DropDefinitions"),

@@ -18,7 +18,13 @@ from node.coordinator.state.store.stores import Stores
 from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.partitions.moves.parts import Move
-from node.features.partitions.moves.state import BeginImport, ConfirmArrival, OpenTenant, RefuseTenant
+from node.features.partitions.moves.state import (
+    BeginImport,
+    ConfirmArrival,
+    OpenTenant,
+    RecordPurge,
+    RefuseTenant,
+)
 from node.features.partitions.tenant_files import cleanup, history
 from node.features.partitions.tenant_files.background import TenantFileCleaner
 from node.features.partitions.tenant_files.history import HistoryPart
@@ -65,9 +71,9 @@ async def start(rig, tenant, plan="two", **fields):
 class Attempt:
     """Drives a `HistoryPart` as a move does."""
 
-    def __init__(self, source, target, tenant, epoch=1):
+    def __init__(self, source, target, tenant, epoch=1, offset_s=0.0):
         self.target, self.commands = target.engine, 0
-        self.move = Move(tenant, epoch, "target", 0.0, None, source.engine, self.send)
+        self.move = Move(tenant, epoch, "target", offset_s, None, source.engine, self.send)
         self.part = HistoryPart(self.move)
 
     async def send(self, *commands):
@@ -212,6 +218,20 @@ async def test_a_late_purge_spares_the_history_of_a_tenant_that_has_returned(sou
     assert [row.id for row in rows] == ids
     assert (await source.engine.executions.get(ids[0])).status == "completed"
     assert (await events_of(source, rows[0].number))[0]
+
+
+async def test_a_late_purge_spares_the_records_of_the_next_attempt(source, target):
+    owner = "schedules/shop/daily"
+    source.engine.stores.add_recorded([FeatureRecord(owner, 1, 0, source.engine.state.now, b"x")])
+    await start(source, "shop")
+    refused = await Attempt(source, target, "shop", offset_s=0.002).copy()
+    refused.part.close()
+    await target.engine.commands.propose(RefuseTenant("shop", 1))
+    await HistoryPart.purge(None, target.engine, "shop", 1)
+    await target.engine.commands.propose(RecordPurge("shop", 1))
+    await (await Attempt(source, target, "shop", 2, offset_s=0.001).copy()).open()
+    await cleaner_of(target).purge(target.engine)
+    assert await target.engine.stores.recorded(owner, below=NUMBER_MAX, limit=1)
 
 
 async def test_a_snapshot_that_skips_an_arrival_makes_the_replica_copy_old_rows(source, target, tmp_path):

@@ -239,6 +239,7 @@ class RaiseLevel(InternalCommand, frozen=True, tag=23):
 class SetNamedClient(Command, frozen=True, tag=21):
     """Store the spec of a named HTTP client."""
 
+    tenant_from = ("name", "workflow")  # a `tenants.key_of`, like a workflow key
     name: str
     spec: bytes
     only_new: bool = False  # refuse a name that is taken
@@ -255,6 +256,7 @@ class SetNamedClient(Command, frozen=True, tag=21):
 class DeleteNamedClient(Command, frozen=True, tag=22):
     """Delete a named HTTP client."""
 
+    tenant_from = ("name", "workflow")
     name: str
 
     def apply(self, t: Transition) -> CommandResponse:

@@ -48,7 +48,8 @@ CREATE TRIGGER IF NOT EXISTS sleeping_removed AFTER DELETE ON sleeping WHEN old.
   DELETE FROM sleeping_tags WHERE tag IN (SELECT value FROM json_each(old.tags)) AND number = old.number; END"""
 """SQLite maintains all of these, so they are not part of a snapshot."""
 
-_ALL: Final = "sleeping WHERE TRUE"
+_ALL: Final = "sleeping WHERE +sleep_group <= json_extract(?1, '$[0]')"
+"""All groups up to an ID. A group that is created during the scan has a higher one, and was not selected."""
 _IN_GROUPS: Final = (
     "sleeping INDEXED BY sleeping_by_group WHERE sleep_group IN (SELECT value FROM json_each(?1))"
 )
@@ -193,7 +194,8 @@ class SleepingRows:
         ids = [each.id for each in self._by_id.values() if each.executions and groups(each.group)]
         if not ids:
             return iter(())
-        source = _WITH_TAGS if tags else _IN_GROUPS if len(ids) < len(self._by_id) else _ALL
+        source, ids = (_IN_GROUPS, ids) if len(ids) < len(self._by_id) else (_ALL, [max(ids)])
+        source = _WITH_TAGS if tags else source
         return self._entries(source, tags or ids, beyond, newest_first=newest_first, rows=PAGE_ROWS)
 
     def _entries(

@@ -24,10 +24,14 @@ _RETENTION_ROWS: Final = 2_000  # rows that retention may delete per flush, or m
 
 
 def write(connection: sqlite3.Connection, rows: Iterable[FeatureRecord]) -> None:
-    """Insert or update records. The newer version wins, because a restart or a copy can deliver the older one last."""
+    """Insert or update records. The newer version wins, because a restart or a copy can deliver the older one last.
+
+    Numbers are compared first, because each attempt to move a tenant converts its times differently.
+    """
     connection.executemany(
         "INSERT INTO records VALUES (?, ?, ?, ?, ?) ON CONFLICT (owner, line) DO UPDATE SET "
-        "number = excluded.number, at = excluded.at, row = excluded.row WHERE excluded.at >= records.at",
+        "number = excluded.number, at = excluded.at, row = excluded.row "
+        "WHERE (excluded.number, excluded.at) >= (records.number, records.at)",
         map(astuple, rows),
     )
 

@@ -48,17 +48,10 @@ class MovingPayloads:
     def __init__(self, move: Move) -> None:
         self._move = move
         self._sent: dict[bytes, float] = {}  # with their `keep_until`
-        self._revision = -1
 
-    async def send_new(self, *, is_exact: bool = True) -> int:
-        """Send the payloads that are new, changed or deleted, and return the number of new ones.
-
-        Without `is_exact`, a change of retention times alone is not looked for.
-        """
+    async def send_new(self) -> int:
+        """Send the payloads that are new, changed or deleted, and return the number of new ones."""
         move, sent = self._move, self._sent
-        if not is_exact and move.leader.state.payloads.revision == self._revision:
-            return 0
-        self._revision = move.leader.state.payloads.revision
         found = await _payloads_of(move.leader, move.tenant)
         changed = [name for name, row in found.items() if row.stored and sent.get(name) != row.keep_until]
         dropped, count = list(sent.keys() - found.keys()), 0

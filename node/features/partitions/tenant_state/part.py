@@ -109,16 +109,16 @@ class RowsPart(MovePart):
                 continue
             self._changes.record_sent(keys[done : done + batch.count])
             is_last = done + batch.count == len(keys)
-            missing = await self.move.send(
-                ImportRows(self.move.ticket, batch.tables, completion if is_last else None)
-            )
+            command = ImportRows(self.move.ticket, batch.tables, completion if is_last else None)
+            if missing := await self.move.send(command):
+                await self._send_missing(msgspec.msgpack.decode(missing, type=MissingData))
+                # If the rows were read again, those of a busy tenant would refer to even newer payloads.
+                missing = await self.move.send(command)
             if not missing and is_last:
                 return
             if not missing:
                 tries, done = 0, done + batch.count
-            elif (tries := tries + 1) < _TRIES_MAX:
-                await self._send_missing(msgspec.msgpack.decode(missing, type=MissingData))
-            else:
+            elif (tries := tries + 1) >= _TRIES_MAX:
                 raise Unavailable("the target does not retain the tenant's definitions and payloads")
 
     def _read(self, keys: Iterable[RowKey]) -> _Batch:

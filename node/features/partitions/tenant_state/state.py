@@ -1,6 +1,6 @@
 """The commands that store the rows of an incoming tenant, and delete those of a tenant that has left.
 
-They have no effects for the leader, which finds the tenant's tasks and timers when the tenant is opened. After each
+They start no work on the leader, which finds the tenant's tasks and timers when the tenant is opened. After each
 command, the state can be flushed and loaded, although the tenant's rows need not agree with each other yet.
 """
 
@@ -12,8 +12,9 @@ import msgspec
 from msgspec import Struct
 
 from node.coordinator.interface.commands import commands as c
+from node.coordinator.interface.executions import timers_of
 from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import State, decode_control
+from node.coordinator.interface.state import Execution, State, decode_control
 from node.coordinator.interface.tables import Arrival, InternalCommand, Refusal, RowMover, encode
 from node.feature_levels import LEVEL_0_23
 from node.features.partitions.moves.parts import ImportCommand
@@ -61,7 +62,7 @@ class ImportRows(ImportCommand, frozen=True, tag=550):
         lacks_payloads = any(name not in state.payloads.rows for name in payloads)
         if plans or lacks_payloads:
             return encode(MissingData(sorted(plans), lacks_payloads))
-        _store(state, writes)
+        _store(t, writes)
         if (completion := self.completion) is not None:
             for name, mover in movers_of(state).items():
                 mover.complete(
@@ -103,7 +104,7 @@ class PurgeRows(InternalCommand, frozen=True, tag=552):
                 "conflict", f"the tenant {self.tenant} does not await its deletion from this partition"
             )
         tables = {name: TableChanges([], keys) for name, keys in self.keys.items()}
-        _store(t.state, _decode_writes(t.state, self.tenant, tables))
+        _store(t, _decode_writes(t.state, self.tenant, tables))
 
 
 def _decode_writes(state: State, tenant: str, tables: dict[str, TableChanges]) -> list[_Write]:
@@ -126,8 +127,11 @@ def _decode_writes(state: State, tenant: str, tables: dict[str, TableChanges]) -
     return writes
 
 
-def _store(state: State, writes: list[_Write]) -> None:
+def _store(t: Transition, writes: list[_Write]) -> None:
+    state = t.state
     for mover, key, row in writes:
+        if isinstance(old := mover.get(state, key), Execution):
+            t.fx.timers_cleared += timers_of(old)
         mover.store(state, key, row)
     for mover in dict.fromkeys(mover for mover, _, _ in writes):
         mover.after_changes(state)
