@@ -31,6 +31,8 @@ from gossip.meta import NodeMeta
 from node.cluster import admin, classified_data, control, vault_rows
 from node.cluster.membership import facts
 from node.cluster.partitions import access_copies
+from node.cluster.partitions import calls as partition_calls
+from node.cluster.partitions.directory import Directory
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import certificate_signer, trust_wire
 from node.cluster.rpc import leader_progress
@@ -103,6 +105,7 @@ from node.features.integrations.packages.queries import PackageDependents, Packa
 from node.features.kv import queries as values
 from node.features.kv import state as kv
 from node.features.optimizer.estimates import analytics_queries as expecting
+from node.features.partitions.directory import background as directory_service
 from node.features.partitions.moves import wire as move_wire
 from node.features.partitions.recovery.staging import StagedPartition
 from node.features.partitions.shared_data import publisher
@@ -439,6 +442,7 @@ FAMILIES: Final[dict[str, Family]] = {
             removal.ReleaseRequest,
         ),
     ),
+    "partition_directory": Family((), (Directory, partition_calls._Relayed, directory_service._Watch)),
     "staged_partitions": Family((), (StagedPartition,)),
     "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
@@ -582,6 +586,8 @@ def _value(info: Any, name: str, depth: int) -> Any:
             return _value(next(t for t in info.types if type(t).__name__ != "NoneType"), name, depth)
         case "ListType":
             return [_value(info.item_type, name, depth)] if depth < 6 else []
+        case "SetType":
+            return {_value(info.item_type, name, depth)}
         case "VarTupleType":
             return (_value(info.item_type, name, depth),) if depth < 6 else ()
         case "TupleType":
@@ -613,7 +619,7 @@ def told(value: Any) -> Any:
         return value.hex()
     if isinstance(value, dict):
         return [[told(key), told(item)] for key, item in value.items()]
-    if isinstance(value, list | tuple):
+    if isinstance(value, list | tuple | set):
         return [told(item) for item in value]
     return value
 

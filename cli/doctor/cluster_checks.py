@@ -34,7 +34,7 @@ from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.api.integrations.packages import Package
-from thaiyyal.api.partitions import Partition
+from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.api.regions import RegionsOverview
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.api.triggers.schedules import Calendar
@@ -62,7 +62,7 @@ class HealthFacts:
     cluster_error: str = ""
     members: Sequence[Member] = ()
     regions: RegionsOverview | None = None  # Set if any node has a region.
-    partitions: Sequence[Partition] = ()  # Without `default`.
+    partitions: Sequence[ClusterPartition] = ()  # Without `default`.
     clocks: Mapping[str, float] = field(default_factory=dict)
     clock_errors: Mapping[str, str] = field(default_factory=dict)
     # Reachable nodes only.

@@ -9,11 +9,11 @@ from cli.partitions.output import voters_text
 from cli.ui.output import abbreviate_list, one_line
 from node.feature_levels import LEVEL_0_23
 from thaiyyal.api.cluster import Cluster
-from thaiyyal.api.partitions import Partition
+from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import ApiError, Client
 
 
-async def gather(client: Client, cluster: Cluster) -> Sequence[Partition]:
+async def gather(client: Client, cluster: Cluster) -> Sequence[ClusterPartition]:
     """Return the partitions other than `default`, which the other checks cover."""
     try:
         return (await client.partitions.list())[1:] if cluster.feature_level >= LEVEL_0_23 else ()
@@ -21,7 +21,7 @@ async def gather(client: Client, cluster: Cluster) -> Sequence[Partition]:
         return ()
 
 
-def findings(partitions: Sequence[Partition]) -> list[HealthFinding]:
+def findings(partitions: Sequence[ClusterPartition]) -> list[HealthFinding]:
     """Return a finding for each partition that needs attention or has a residency limit, and one for the rest."""
     found = {each.name: finding for each in partitions if (finding := _check(each)) is not None}
     healthy = [each.name for each in partitions if each.name not in found]
@@ -29,7 +29,7 @@ def findings(partitions: Sequence[Partition]) -> list[HealthFinding]:
     return [*found.values(), *([summary] if healthy else [])]
 
 
-def _check(partition: Partition) -> HealthFinding | None:
+def _check(partition: ClusterPartition) -> HealthFinding | None:
     check = f"partition {partition.name}"
     if partition.problem:
         advice = (

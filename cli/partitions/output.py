@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from cli.ui.output import count_text, print_table, size_text
-from thaiyyal.api.partitions import Partition, Tenant
+from thaiyyal.api.partitions import ClusterPartition, Tenant
 
 _SURVIVES: Final = {"region": "a region", "node": "a node", "nothing": "nothing"}
 
 
-def print_partitions(partitions: Sequence[Partition]) -> None:
+def print_partitions(partitions: Sequence[ClusterPartition]) -> None:
     """Print one row for each partition. Without regions, the leader's node ID replaces its region."""
     has_regions = any(each.leader_region or each.home for each in partitions)
     print_table(
@@ -32,7 +32,7 @@ def print_partitions(partitions: Sequence[Partition]) -> None:
     )
 
 
-def voters_text(partition: Partition) -> str:
+def voters_text(partition: ClusterPartition) -> str:
     """Return the number of voters in each region, as live/total if some are down."""
     voters = Counter(voter.region for voter in partition.voters)
     live = Counter(voter.region for voter in partition.voters if voter.live)
@@ -44,7 +44,7 @@ def voters_text(partition: Partition) -> str:
     return ", ".join(f"{name} {count}".strip() for name, count in counts.items()) or "?"
 
 
-def remarks(partition: Partition) -> list[str]:
+def remarks(partition: ClusterPartition) -> list[str]:
     """Return what an operator should know about a partition beyond its row."""
     if partition.problem:
         return [partition.problem]

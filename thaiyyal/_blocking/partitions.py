@@ -8,7 +8,7 @@ from typing import Literal
 
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.partitions import (
-    Partition,
+    ClusterPartition,
     PartitionCalls,
     Tenant,
     TenantCalls,
@@ -20,7 +20,7 @@ class SyncPartitions(BlockingCalls):
 
     _calls: PartitionCalls
 
-    def list(self) -> tuple[Partition, ...]:
+    def list(self) -> tuple[ClusterPartition, ...]:
         """Return the partitions, with `default` first."""
         return self._wait(self._calls.list())
 
@@ -31,7 +31,7 @@ class SyncPartitions(BlockingCalls):
         home: str = "",
         within: Sequence[str] = (),
         survive: Literal["node", "region"] = "node",
-    ) -> Partition:
+    ) -> ClusterPartition:
         """Create a partition. This returns while its voters are still being added.
 
         `home` is the region of its leader. With `within`, its data stays in those regions.

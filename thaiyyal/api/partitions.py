@@ -33,7 +33,7 @@ class PartitionVoter:
 
 
 @dataclass(frozen=True, slots=True)
-class Partition:
+class ClusterPartition:
     """A partition: one Raft group, and the tenants that it serves.
 
     `survive` is the setting, and `survives` is the largest loss that the live voters can take now: `region`, `node` or
@@ -100,10 +100,10 @@ class PartitionCalls:
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
-    async def list(self) -> tuple[Partition, ...]:
+    async def list(self) -> tuple[ClusterPartition, ...]:
         """Return the partitions, with `default` first."""
         response = await self._connection.call("GET", "/v1/cluster/partitions")
-        return decode_all(Partition, response["partitions"])
+        return decode_all(ClusterPartition, response["partitions"])
 
     async def create(
         self,
@@ -112,14 +112,14 @@ class PartitionCalls:
         home: str = "",
         within: Sequence[str] = (),
         survive: Literal["node", "region"] = "node",
-    ) -> Partition:
+    ) -> ClusterPartition:
         """Create a partition. This returns while its voters are still being added.
 
         `home` is the region of its leader. With `within`, its data stays in those regions.
         """
         body = {"name": name, "home": home, "within": [*within], "survive": survive}
         response = await self._connection.call("POST", "/v1/cluster/partitions", body=body, repeatable=False)
-        return decode(Partition, response)
+        return decode(ClusterPartition, response)
 
     async def delete(self, name: str, *, force: bool = False) -> None:
         """Delete a partition that has no tenants. With `force`, it need not respond."""

@@ -10,7 +10,7 @@ DIR/partitions may be a copy from another of its voters.
 \b
 Examples:
   thaiyyal-node cluster recover --single --data-dir thaiyyal-data
-  thaiyyal-node cluster recover --single --partition eu --data-dir thaiyyal-data
+  thaiyyal-node cluster recover --single --partition eu --data-dir data
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.partitions.output import print_partitions, remarks
 from cli.server.region_options import read_region
 from cli.ui.output import note, one_line, print_json, report_result
-from thaiyyal.api.partitions import Partition
+from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import Client
 
 PARENT = "cluster"
@@ -93,7 +93,7 @@ def create_command(
       thaiyyal-node cluster partitions create us --home us-east --survive region
     """
 
-    async def request(client: Client) -> Partition:
+    async def request(client: Client) -> ClusterPartition:
         return await _wait_formed(
             client, await client.partitions.create(name, home=home, within=within, survive=survive)
         )
@@ -108,7 +108,7 @@ def create_command(
     note(f"To use it, run: thaiyyal-node tenants move TENANT --to {name}")
 
 
-async def _wait_formed(client: Client, partition: Partition) -> Partition:
+async def _wait_formed(client: Client, partition: ClusterPartition) -> ClusterPartition:
     """Wait until the partition survives what was requested, or as much as a small cluster allows."""
     deadline = time.monotonic() + _formed_within_s
     while time.monotonic() < deadline:

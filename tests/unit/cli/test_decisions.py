@@ -206,7 +206,7 @@ schedules calendars show, schedules list, schedules log, schedules next, schedul
 templates catalogues list, templates catalogues show, templates check, templates list, templates publish,
 templates show, validate, why, workflows diff, workflows drafts delete, workflows drafts list, workflows drafts show,
 workflows export, workflows labels, workflows list, workflows optimizations list, workflows optimizations show,
-workflows failure-handlers list,
+workflows failure-handlers list, cluster partitions list, tenants list, tenants show,
 workflows optimizations what-if, workflows show, webhooks deliveries, webhooks list, webhooks show
 """
 """Commands that do not need `--wait` and `--urgent`.

@@ -155,7 +155,11 @@ def test_every_response_property_has_a_field() -> None:
                 }
                 found += missing_object_fields({"properties": rest}, kind, name, seen)
             elif isinstance(kind, GraphQLList):
-                [items] = [each for prop, each in properties.items() if prop != "cursor"]
+                [items] = [
+                    each
+                    for prop, each in properties.items()
+                    if prop not in ("cursor", "unavailable_partitions")
+                ]
                 found += missing_fields(items, kind, name, seen)
             else:
                 found += missing_fields(answer, kind, name, seen)

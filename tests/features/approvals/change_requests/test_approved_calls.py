@@ -155,7 +155,10 @@ def test_every_route_that_changes_a_named_resource_declares_its_target() -> None
         "extendBreakpoint",
         "removeBreakpoint",
         "installIntegration",
+        "deletePartition",
     }
+    # An approved move or recovery is checked against the tenant's phase when it runs.
+    never_changed |= {"moveTenant", "abandonMove", "recoverTenant"}
     # Their inner `registerWorkflow` call is the one that waits. See tests/features/templates/test_instantiation.py.
     registering = {"useTemplate", "updateFromTemplate"}
     for route in routes():

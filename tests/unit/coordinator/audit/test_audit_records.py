@@ -20,6 +20,7 @@ from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
 from node.features.audit.storage.reader import AuditLog
+from node.features.partitions.moves.state import MoveCommand
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, image, start
 from tests.unit.coordinator.rig import running
@@ -37,7 +38,8 @@ def summarize_records(rows: list[AuditRow]) -> list[tuple[str, str, str, str]]:
 
 def test_every_command_has_an_audit_description_or_is_internal():
     for kind in schema().commands:
-        assert "audit_description" in vars(kind) or issubclass(kind, InternalCommand), (
+        is_move = issubclass(kind, MoveCommand)  # Their base class describes them by their `action`.
+        assert "audit_description" in vars(kind) or issubclass(kind, InternalCommand) or is_move, (
             f"{kind.__name__} has no audit description"
         )
 
