@@ -23,9 +23,11 @@ from node.cluster.admin import ClusterView, MemberView, TokenView
 from node.cluster.control_settings import ControlSettings
 from node.cluster.interfaces import (
     ControlCalls,
+    Departure,
     GossipStateSource,
     MembershipStore,
     OnLeft,
+    OtherPartitions,
     PeerStatusSource,
     RaftControl,
     RotationControl,
@@ -44,7 +46,6 @@ from node.cluster.membership.controller import MembershipController
 from node.cluster.membership.observer import ClusterObserver
 from node.cluster.membership.quorum_clock import QuorumClock
 from node.cluster.membership.voter_policy import VoterPolicy
-from node.cluster.partitions.members import Departure, PartitionMembers
 from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.clock import SystemClock
 from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken
@@ -126,7 +127,7 @@ class ClusterControl:
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
         policy: VoterPolicy | None = None,
-        other_partitions: PartitionMembers | None = None,
+        other_partitions: OtherPartitions | None = None,
     ) -> None:
         """Create the control. `coordinator`, `workers` and `rotation` are None on nodes without a log.
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
+from msgspec import Struct
+
+from node.cluster.admin import MemberView
 from node.cluster.membership.discovery import GossipState
 from node.cluster.membership.facts import UnaryRpc
 from node.coordinator.clock import Clock
@@ -125,6 +128,21 @@ class RotationControl(Protocol):
     def expires_at(self, node_id: str) -> float | None: ...
 
     def explain(self) -> str: ...
+
+
+class Departure(Struct, frozen=True):
+    """Asks a partition's leader whether the partition keeps working without a node."""
+
+    node: str
+    verb: Literal["drain", "leave", "remove"]
+
+
+class OtherPartitions(Protocol):
+    """The required subset of `node.cluster.partitions.members.PartitionMembers`."""
+
+    async def check_departure(self, request: Departure, labels: dict[str, str], *, force: bool) -> None: ...
+
+    async def with_drain_progress(self, views: list[MemberView]) -> list[MemberView]: ...
 
 
 class GossipStateSource(Protocol):
