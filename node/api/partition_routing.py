@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from contextvars import ContextVar
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from msgspec.structs import replace
 
 from node.api.audit.call_reports import is_read_only_route
+from node.api.dependencies import ApiDependencies
 from node.api.residency import DirectoryGate, outside_region_error
 from node.api.route_spec import RouteSpec
-from node.api.tenant_follower import is_repeatable
 from node.api.tenant_locator import PARTITION_WAIT_S, TenantLocator
 from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller
@@ -23,34 +24,44 @@ from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import LocalPartitions
 from node.errors import NotFound, Unavailable
 
-if TYPE_CHECKING:
-    from node.api.server import ApiServer
-
 PARTITION_HEADER: Final = "X-Thaiyyal-Partition"
 
+is_repeatable: Final = ContextVar("thaiyyal_is_repeatable", default=False)
+"""Whether the running handler only reads. It is then repeated, so that it never mixes the data of two partitions."""
 
-class Destination(NamedTuple):
+
+class PartitionServer(Protocol):
+    """The required subset of `node.api.server.ApiServer`."""
+
+    @property
+    def node(self) -> ApiDependencies: ...
+
+
+S = TypeVar("S", bound=PartitionServer)
+
+
+class Destination(NamedTuple, Generic[S]):
     """The servers for one call, and the caller with the epoch of its tenant."""
 
-    authorizer: ApiServer
-    handler: ApiServer
+    authorizer: S
+    handler: S
     caller: Caller
 
 
-class PartitionRouter:
+class PartitionRouter(Generic[S]):
     """Routes calls to the servers of a node's partitions, which all share one instance."""
 
-    def __init__(self, partitions: LocalPartitions, default: ApiServer, region: str) -> None:
+    def __init__(self, partitions: LocalPartitions, default: S, region: str) -> None:
         self.partitions = partitions
         self.default = default
-        self.servers: dict[str, ApiServer] = {DEFAULT_PARTITION: default}
+        self.servers: dict[str, S] = {DEFAULT_PARTITION: default}
         self.locator = TenantLocator(partitions)
         self._region = region
         self.gate = DirectoryGate(partitions)
 
     async def locate(
         self, route: RouteSpec, parameters: Mapping[str, str], headers: Mapping[str, str], caller: Caller
-    ) -> Destination:
+    ) -> Destination[S]:
         """Return the destination of a call. Raises `OutsideRegion`, `NotFound` or `Unavailable`.
 
         The rules, grants and change requests of a tenant are stored in its partition, which therefore also authorizes
@@ -84,13 +95,13 @@ class PartitionRouter:
         directory = self.partitions.directory
         return bool(directory.partitions or directory.tenants)
 
-    def check_replica(self, server: ApiServer, caller: Caller) -> None:
+    def check_replica(self, server: S, caller: Caller) -> None:
         """Raise `WrongPartition` if this node has partial data of the caller's tenant, which handlers might read."""
         context = self.partitions.contexts.get(server.node.partition.name)
         if caller.epoch >= 0 and context and context.coordinator and not context.watch.is_standby():
             context.coordinator.state.tenant_homes.check_tenant(caller.tenant)
 
-    def home_of(self, tenant: str) -> ApiServer:
+    def home_of(self, tenant: str) -> S:
         """Return the server of a tenant's partition, or that of `default` if this node does not run it."""
         return self.servers.get(self.locator.placement_of(tenant).partition, self.default)
 
@@ -100,7 +111,7 @@ class PartitionRouter:
         if default is not None and self.partitions.directory.partitions:
             await default.partition_calls.update_shared_data(with_payloads=with_payloads)
 
-    async def server_of(self, name: str) -> ApiServer:
+    async def server_of(self, name: str) -> S:
         """Return the server of a partition, waiting for it to start. Raises the errors of `locate`."""
         if (server := self.servers.get(name)) is not None:
             return server

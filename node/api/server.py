@@ -55,8 +55,7 @@ from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
-from node.api.tenant_follower import TenantFollower
-from node.api.tenant_locator import Pursuit
+from node.api.tenant_follower import Pursuit, TenantFollower
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_caller, set_caller
@@ -286,7 +285,7 @@ class ApiServer:
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
         self._origins = OriginPolicy(settings.public_urls)
-        self.routing = PartitionRouter(node.partitions, self, node.region)
+        self.routing: PartitionRouter[ApiServer] = PartitionRouter(node.partitions, self, node.region)
         self._use(node, change_requests)
         self._server: HttpServer | None = None
         self._listener: TcpListener | None = None

@@ -9,29 +9,91 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
 from node.api.dependencies import ApiDependencies
-from node.api.tenant_locator import Pursuit
-from node.caller import ANY_EPOCH, acting_as, current_caller
+from node.api.partition_routing import is_repeatable
+from node.api.tenant_locator import LOOKUP_S, PARTITION_WAIT_S
+from node.caller import ANY_EPOCH, Caller, acting_as, current_caller
+from node.cluster.rpc.forwarding import continuing_in_doubt
 from node.cluster.rpc.queries import A, Mutation, Query, with_key
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, ForwardingEngine, StartRequest
-from node.errors import ThaiyyalError, WrongPartition
+from node.errors import OutcomeUnknown, ThaiyyalError, Unavailable, WrongPartition
+from thaiyyal._backoff import backoff_s
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
     from node.api.server import ApiServer
 
-is_repeatable: Final = ContextVar("thaiyyal_is_repeatable", default=False)
-"""Whether the running handler only reads. It is then repeated, so that it never mixes the data of two partitions."""
+T = TypeVar("T")
 
 _WAIT_S_MIN: Final = 0.05
+
+
+class Pursuit:
+    """Follows a tenant from partition to partition, for one call."""
+
+    def __init__(self, server: ApiServer, tenant: str) -> None:
+        """Begin after `server` has refused the tenant."""
+        self._routing = server.routing
+        self._tenant = tenant
+        self._partition = server.node.partition.name
+        self._epoch = 0
+        self._first_at = self._last_at = time.monotonic()
+        self._tries = 0
+        self._in_doubt = False
+
+    async def wait(self, error: WrongPartition) -> None:
+        """Wait until another try is worthwhile. Raises `Unavailable` if the tenant is paused for too long."""
+        locator, now = self._routing.locator, time.monotonic()
+        if (
+            now - self._last_at > LOOKUP_S
+        ):  # The last try was a long wait or a stream, so this is another move.
+            self._first_at, self._tries = now, 0
+        if now - self._first_at >= PARTITION_WAIT_S:
+            raise Unavailable(error.message) from None
+        if self._tries > 1:
+            await asyncio.sleep(backoff_s(self._tries - 2, 0.01, 0.1))
+        self._tries += 1
+        if locator.placement_of(self._tenant).partition == self._partition:
+            await locator.look_up(self._tenant)
+        placement = locator.placement_of(self._tenant)
+        self._partition, self._epoch, self._last_at = placement.partition, placement.epoch, time.monotonic()
+
+    async def next_server(self, error: WrongPartition) -> ApiServer:
+        """Return the server for the next try. Raises `Unavailable` or `OutsideRegion`."""
+        await self.wait(error)
+        return await self._routing.server_of(self._partition)
+
+    def routed(self, caller: Caller | None) -> Caller | None:
+        """Return the caller with the epoch for the next try."""
+        is_routed = caller is not None and caller.epoch >= 0 and caller.tenant == self._tenant
+        return replace(caller, epoch=self._epoch) if caller is not None and is_routed else caller
+
+    async def run(self, error: WrongPartition, work: Callable[[ApiServer], Awaitable[T]]) -> T:
+        """Repeat `work` until a partition accepts it. Raises its errors, those of `next_server` or `OutcomeUnknown`."""
+        while True:
+            self._in_doubt = self._in_doubt or error.in_doubt
+            try:
+                server = await self.next_server(error)
+            except ThaiyyalError as failure:
+                if not self._in_doubt:
+                    raise
+                text = f"the request may or may not have taken effect ({failure.message})"
+                raise OutcomeUnknown(f"{text}; retry it with the same idempotency key") from None
+            before = continuing_in_doubt.set(self._in_doubt)
+            try:
+                with acting_as(self.routed(current_caller())):
+                    return await work(server)
+            except WrongPartition as refusal:
+                error = refusal
+            finally:
+                continuing_in_doubt.reset(before)
 
 
 class TenantFollower:

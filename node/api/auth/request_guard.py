@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -18,7 +18,6 @@ from node.api.auth.origins import OriginPolicy
 from node.api.auth.policy_checks import caller_for_route, enforce_policy, resource_of_route
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.dependencies import ApiDependencies
-from node.api.partition_routing import PartitionRouter
 from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER, apply_privacy_headers
 from node.api.requests.request import ApiRequest
 from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
@@ -46,13 +45,34 @@ class DocumentsOnly(Forbidden):
     )
 
 
+class _Server(Protocol):
+    """The required subset of `node.api.server.ApiServer`."""
+
+    @property
+    def node(self) -> ApiDependencies: ...
+
+    @property
+    def guard(self) -> RequestGuard: ...
+
+
+class _Routing(Protocol):
+    """The required subset of `node.api.partition_routing.PartitionRouter`."""
+
+    @property
+    def default(self) -> _Server: ...
+
+    async def locate(
+        self, route: RouteSpec, parameters: Mapping[str, str], headers: Mapping[str, str], caller: Caller
+    ) -> tuple[_Server, _Server, Caller]: ...
+
+
 class RequestGuard:
     """Authenticates, rate-limits and authorizes the requests of one server."""
 
     def __init__(
         self,
         node: ApiDependencies,
-        routing: PartitionRouter,
+        routing: _Routing,
         rate_limiter: CallerRateLimiter,
         origins: OriginPolicy,
         record_login: Callable[[Caller], None],

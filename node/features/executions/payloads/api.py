@@ -31,7 +31,7 @@ from node.api.shared.payload_transfers import (
     write_with_head,
 )
 from node.api.signatures import Response
-from node.api.tenant_locator import Pursuit
+from node.api.tenant_follower import Pursuit
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.service import PayloadService
