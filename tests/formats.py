@@ -55,8 +55,9 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.resources import payloads, vault, workflows
 from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage
-from node.coordinator.state.store import audit, history, history_copy, recording_rows
+from node.coordinator.state.store import audit, history_copy, recording_rows
 from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import Table
 from node.features import features, leader_request_types, schema
@@ -263,7 +264,7 @@ FAMILIES: Final[dict[str, Family]] = {
             api_tokens.ApiToken,
             access.Quota,
             journal.JournalEntry,
-            history.HistoryPage,
+            HistoryPage,
             audit.AuditRange,
             BackupHeader,
             BackupTrailer,

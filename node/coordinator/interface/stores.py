@@ -15,8 +15,9 @@ from node.coordinator.state.store.copies import (
     install_live,
     live_chunks,
 )
-from node.coordinator.state.store.history import NUMBER_MAX, HistoryPage, HistoryReader
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader
 from node.coordinator.state.store.history_copy import chunks_of, decode_record
+from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.scrubber import scrub_stores

@@ -18,7 +18,7 @@ from node.coordinator.state.state import StoredDefinition
 from node.coordinator.state.timers import TimerSet
 
 if TYPE_CHECKING:
-    from node.coordinator.state.store.flush import ImportedPage
+    from node.coordinator.state.store.history_pages import ImportedPage
 
 
 class StartAccepted(Struct, frozen=True, gc=False):

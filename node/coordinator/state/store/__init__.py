@@ -10,6 +10,7 @@ They are written after the Raft log, in batches. Each store has its own applied 
 - `audit.py`, `records.py`: Audit records and feature records, also in `history.db`.
 - `recordings.py`, `recording_rows.py`: The recordings of live and finished executions.
 - `history_copy.py`: Fills the gaps that a snapshot leaves in history, audit log and recordings.
+- `history_pages.py`: The pages in which history is copied.
 - `copies.py`: Consistent copies of both stores, for backups.
 - `rewritten.py`: Records that were encrypted after their execution ended.
 - `retention.py`, `retention_exemptions.py`: Deletion of old history, and the executions that features exempt.

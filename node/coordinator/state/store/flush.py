@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
@@ -26,17 +25,12 @@ from node.coordinator.state.executions.sleep import (
     timers_of,
 )
 from node.coordinator.state.state import State
+from node.coordinator.state.store.history_pages import ImportedPage
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.feature_levels import LEVEL_0_23
 from node.tenants import key_of
 
-if TYPE_CHECKING:
-    from node.coordinator.state.store.history import HistoryPage
-    from node.coordinator.state.store.recording_rows import RecordingsPage
-
-ImportedPage: TypeAlias = "HistoryPage | RecordingsPage"
-"""History of a tenant that arrives from another partition, with this partition's execution numbers."""
 ShouldSleep = Callable[[float], bool]
 """Decides whether a waiting execution leaves memory, given the seconds until its first timer, which may be `inf`."""
 

@@ -28,6 +28,7 @@ from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
 from node.coordinator.state.store import analytics_backlog, audit, recording_rows, records, rewritten
 from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits, RecordingStore
 from node.coordinator.state.store.retention import HistoryRetention
@@ -109,42 +110,6 @@ class HistoryGap(Struct, frozen=True):
     log_index: int
     since: float
     below: int
-
-
-class HistoryRow(Struct, array_like=True, frozen=True, gc=False):
-    """The columns of one execution as they are on disk."""
-
-    number: int
-    id: str
-    status: str
-    workflow_id: str
-    created_at: float
-    started_at: float
-    finished_at: float
-    tags: str | None  # a JSON object
-    error: str | None
-    steps_total: int
-    steps_done: int
-    plan: bytes
-    record: bytes
-
-
-class HistoryPlan(Struct, array_like=True, frozen=True, gc=False):
-    """A plan that rows refer to."""
-
-    hash: bytes
-    control: bytes
-    payload: bytes
-
-
-class HistoryPage(Struct, array_like=True, frozen=True):
-    """A page of rows, highest number first. `below` is where the next page starts, or None on the last page."""
-
-    rows: list[HistoryRow]
-    plans: list[HistoryPlan]
-    below: int | None
-    records: list[FeatureRecord] = []  # feature records in the page's range of numbers
-    rewritten: dict[int, float] = {}  # execution number -> when its record was rewritten
 
 
 def tag_text(key: str, value: str) -> str:

@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from node.coordinator.settings import Settings
 from node.coordinator.state.store.audit import AuditRange
-from node.coordinator.state.store.history import HistoryPage
+from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.stores import Stores
 from node.errors import ThaiyyalError, Unavailable

@@ -32,8 +32,9 @@ from node.coordinator.state.state import State
 from node.coordinator.state.store import tenant_history
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
 from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPosition
-from node.coordinator.state.store.flush import FlushJob, ImportedPage, ShouldSleep, due_if_asleep
-from node.coordinator.state.store.history import HistoryGap, HistoryPage, HistoryReader, HistoryStore
+from node.coordinator.state.store.flush import FlushJob, ShouldSleep, due_if_asleep
+from node.coordinator.state.store.history import HistoryGap, HistoryReader, HistoryStore
+from node.coordinator.state.store.history_pages import HistoryPage, ImportedPage
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits

@@ -14,15 +14,8 @@ from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.store import records
-from node.coordinator.state.store.history import (
-    IS_DEFAULT_TENANT,
-    NUMBER_MAX,
-    HistoryPage,
-    HistoryPlan,
-    HistoryRow,
-    HistoryStore,
-    tenant_tag,
-)
+from node.coordinator.state.store.history import IS_DEFAULT_TENANT, NUMBER_MAX, HistoryStore, tenant_tag
+from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
 from node.coordinator.state.store.recording_rows import (
     HEAD,
     MOVES_MAX,

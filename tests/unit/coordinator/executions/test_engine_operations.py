@@ -17,13 +17,8 @@ from node.coordinator.operations import (
     TerminateOperation,
 )
 from node.coordinator.state.state import executions_without_next_step
-from node.coordinator.state.store.history import (
-    HistoryPage,
-    HistoryPlan,
-    HistoryReader,
-    HistoryRow,
-    HistoryStore,
-)
+from node.coordinator.state.store.history import HistoryReader, HistoryStore
+from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features import schema

@@ -23,8 +23,9 @@ from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.store import history_copy
 from node.coordinator.state.store.audit import AuditStore
-from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryGap, HistoryPage
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryGap
 from node.coordinator.state.store.history_copy import HistoryCopier, serve_page
+from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.stores import Stores
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, Unavailable
 from node.features import schema
