@@ -8,5 +8,6 @@ from node.coordinator.run.handover import (
     change_home,
     decode_outcome,
     handed_keys,
+    settle_attempts,
 )
 from node.coordinator.state.cluster.tenant_homes import HandedAttempt, Phase, TenantHome, moved_text

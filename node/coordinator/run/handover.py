@@ -43,12 +43,23 @@ def change_home(t: Transition, tenant: str, home: TenantHome, running: Iterable[
             if (found := active_attempt(state, key)) is not None and found[0].tenant == tenant:
                 state.handed.put(HandedAttempt(tenant, key))
     elif change == ("closed", "open") or home.is_purged:
-        for row in sorted(state.handed.by_tenant.get(tenant, {}).values(), key=lambda row: row.key):
-            state.handed.remove(row)
-            if row.outcome and home.is_served:
-                apply_outcome(t, decode_outcome(row.outcome))
+        settle_attempts(t, tenant, is_served=home.is_served)
     if (before.is_served, before.is_unconfirmed) != (home.is_served, home.is_unconfirmed):
         t.fx.homes += (tenant,)
+
+
+def settle_attempts(t: Transition, tenant: str, *, is_served: bool, are_lost: bool = False) -> None:
+    """Delete a tenant's handed attempts, and apply their stored outcomes if the tenant is served here.
+
+    Pass `are_lost` if no worker of this partition can report the others. They may have run, so a write is in doubt.
+    """
+    for row in sorted(t.state.handed.by_tenant.get(tenant, {}).values(), key=lambda row: row.key):
+        t.state.handed.remove(row)
+        if is_served and row.outcome:
+            apply_outcome(t, decode_outcome(row.outcome))
+        elif is_served and are_lost:
+            reason = "a partition was restored or recovered while the step may have been running"
+            apply_outcome(t, Lost(*row.key, "coordinator_changed", reason, False))
 
 
 def handed_keys(state: State, tenant: str) -> list[AttemptKey]:

@@ -129,6 +129,8 @@ def test_a_running_write_and_those_who_wait_for_it_continue(cluster, tmp_path):
                 lambda: call(node, "slow", "GET", "/v1/tenants/slow")["partition"] == "eu", timeout_s=60
             )
             assert call(node, "slow", "GET", f"/v1/executions/{id}")["status"] == "running"
+            # The source has not seen this quota and accepts the result, so the target must accept it too.
+            call(node, "default", "PUT", "/v1/access/quotas/slow", {"payload_bytes_max": 1})
         finally:
             (tmp_path / "go").touch()
         view = waiting.result()

@@ -15,6 +15,7 @@ from node.coordinator.run.handover import handed_keys
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.errors import NotLeader, Unavailable, WrongPartition
 from node.features.partitions.handover.background import OutcomeRelay
+from node.features.partitions.recovery.state import SettleTenant
 from node.worker.messages import AttemptLoss
 from tests.support.rigs.handover_rig import change
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
@@ -130,6 +131,17 @@ async def test_a_write_is_in_doubt_only_if_its_worker_is_lost(tmp_path):
         move.source.workers["w1"].stop()
         assert (await move.target.ended(running, 120)).error.code == "outcome_unknown"
         assert len(pool(move.target).started) == 1
+
+
+@virtual
+async def test_a_write_is_in_doubt_if_its_source_is_replaced_by_a_backup(tmp_path):
+    async with moving(tmp_path) as move:
+        id = await move.start()
+        move.run()
+        await move.target.coordinator.commands.propose(SettleTenant("shop", 2, True))
+        await asyncio.sleep(5)
+        assert not pool(move.target).started
+        assert (await move.target.ended(id)).error.code == "outcome_unknown"
 
 
 @virtual

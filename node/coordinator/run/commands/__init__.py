@@ -58,7 +58,7 @@ from node.coordinator.run.commands.operations import (
     SkipStep,
     Terminate,
 )
-from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
+from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinMovedPayload, PinPayload
 from node.coordinator.run.commands.starts import Start
 from node.coordinator.run.commands.tenants import (
     CountDroppedAttempt,
@@ -127,6 +127,7 @@ __all__ = [
     "PauseMember",
     "PauseQueue",
     "PayloadStored",
+    "PinMovedPayload",
     "PinPayload",
     "PostApprovalMessage",
     "PurgeDeadLettersCommand",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from node.caller import DEFAULT_TENANT
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.auth.access import NO_QUOTA
@@ -9,7 +11,10 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
 from node.coordinator.state.retention_rules import unretained_payloads
+from node.feature_levels import LEVEL_0_23
 from node.values.references import PayloadManifest, split_hashes
+
+_MOVED_KEEP_S: Final = 3600.0
 
 
 class PinPayload(InternalCommand, frozen=True, tag=50):
@@ -26,6 +31,24 @@ class PinPayload(InternalCommand, frozen=True, tag=50):
         limits = t.state.limits.payloads
         quota = t.state.access.quotas.get(self.tenant, NO_QUOTA).payload_bytes_max
         return t.state.payloads.pin(manifest, _retained_until(t, self), limits, quota)
+
+
+class PinMovedPayload(InternalCommand, frozen=True, tag=575):
+    """Pin data that follows a tenant from its previous partition, whatever the tenant's quota is.
+
+    The result is empty unless the payload is already stored.
+    """
+
+    feature_level = LEVEL_0_23
+    tenant: str
+    size: int
+    head: int
+    chunks: bytes
+
+    def apply(self, t: Transition) -> bytes:
+        manifest = PayloadManifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
+        view = t.state.payloads.pin(manifest, t.now + _MOVED_KEEP_S, t.state.limits.payloads)
+        return b"stored" if view.stored else b""
 
 
 class PayloadStored(Command, frozen=True, tag=51):

@@ -10,10 +10,8 @@ from msgspec import Struct
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
 from node.feature_levels import LEVEL_0_23
-from node.values.references import PayloadManifest, split_hashes
 
 BlockKey = tuple[str, int, int]  # (tenant, epoch, after)
-_PIN_S: Final = 3600.0
 
 
 class AuditBlock(Struct, frozen=True, array_like=True):
@@ -56,20 +54,6 @@ def copied_up_to(state: State, tenant: str, partition: int) -> int:
     """Return the last number of a partition's chain that the tenant's blocks cover, from an earlier stay there."""
     blocks = AUDIT_BLOCKS.of(state).of_tenant(tenant)
     return max([0, *(block.last for block in blocks if block.partition == partition)])
-
-
-class PinAuditBlock(InternalCommand, frozen=True, tag=575):
-    """Pin the payload of a block like `PinPayload`, but whatever the tenant's quota is."""
-
-    feature_level = LEVEL_0_23
-    tenant: str
-    size: int
-    head: int
-    chunks: bytes
-
-    def apply(self, context: ApplyContext) -> None:
-        manifest = PayloadManifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
-        context.state.payloads.pin(manifest, context.now + _PIN_S, context.state.limits.payloads)
 
 
 class AddAuditBlock(Command, frozen=True, tag=576):

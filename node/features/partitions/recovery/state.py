@@ -11,7 +11,7 @@ from node.cluster.partitions.directory import (
     Partition,
     TenantPlacement,
 )
-from node.coordinator.interface.handover import change_home
+from node.coordinator.interface.handover import change_home, settle_attempts
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import State
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
@@ -40,8 +40,7 @@ class SettleTenant(InternalCommand, frozen=True, tag=600):
         IMPORTS.of(state).drop(self.tenant)
         # No other partition will report these attempts.
         if copy is not None and copy.home.phase != "closed":
-            for row in list(state.handed.by_tenant.get(self.tenant, {}).values()):
-                state.handed.remove(row)
+            settle_attempts(t, self.tenant, is_served=home.is_served, are_lost=True)
         change_home(t, self.tenant, home)
         state.tenant_homes[self.tenant] = home
         if home.is_served and self.tenant not in t.fx.homes:

@@ -14,10 +14,13 @@ import msgspec
 
 from node.cluster.background import NodeContext
 from node.cluster.payloads import wire
+from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.interface.tables import encode
 from node.errors import NotFound, Unavailable
 from node.features.partitions.moves.parts import Move, MovePart
+from node.features.partitions.moves.wire import COMMIT
 from node.features.partitions.tenant_files.state import ImportPayloads, MovedPayload, PurgePayloads
 
 _ROWS_PER_COMMAND: Final = 250  # The row of the largest payload has about 2 KB.
@@ -109,9 +112,8 @@ async def copy_payloads(
         row = leader.state.payloads.rows.get(name)
         if row is None or not row.stored or row.tenant != tenant:
             continue
-        pin = wire.encode(wire.PinCall(row.size, row.head, row.chunks, keep_s, tenant))
-        pinned = await node.partition_calls.call(target, wire.PIN, pin, timeout_s=_CALL_TIMEOUT_S)
-        if not wire.decode_pinned(pinned).view.stored:
+        pin = encode([c.PinMovedPayload(tenant, row.size, row.head, row.chunks)])
+        if not await node.partition_calls.call(target, COMMIT, pin, timeout_s=_CALL_TIMEOUT_S):
             stored = wire.encode(wire.StoredCall(name, keep_s, await _spread(node, target, tenant, name)))
             await node.partition_calls.call(target, wire.STORED, stored, timeout_s=_CALL_TIMEOUT_S)
 
