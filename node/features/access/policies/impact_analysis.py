@@ -20,6 +20,7 @@ from node.coordinator.interface.audit import DONE, AuditRecord, record_of
 from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.commands import SIGNED_BY, affected_execution, intervention_kind
 from node.errors import ThaiyyalError
+from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
@@ -67,7 +68,7 @@ async def read_past_calls(leader: Coordinator, tenant: str, since: float) -> Pas
     record_filter = AuditRecordFilter(tenant=tenant, since_ms=since * 1000)
     below, scanned, reached = (1 << 63) - 1, 0, since
     while scanned < _SCANNED_MAX and len(counts) < _KINDS_MAX:
-        texts, more = await leader.singleton(AuditLog).newest(record_filter, below=below, limit=_SLICE)
+        texts, more = await leader.singleton(MovedRecords).newest(record_filter, below=below, limit=_SLICE)
         for record in map(record_of, texts):
             scanned, reached = scanned + 1, record.at / 1000
             if record.how == "step":  # Not an API call. The egress log covers steps.

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.authorization.permissions import role_in
 from node.coordinator.interface.access import ALL, EXTERNAL_LOGIN_PREFIXES
 from node.coordinator.interface.audit import CLUSTER, record_of
+from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
@@ -57,7 +58,9 @@ async def find_external_users(
         below: int | None = head.number + 1
         deadline = clock() + _SEARCH_S
         while below is not None and clock() < deadline and len(found) < users_max:
-            texts, below = await leader.singleton(AuditLog).newest(record_filter, below=below, limit=_PAGE)
+            texts, below = await leader.singleton(MovedRecords).newest(
+                record_filter, below=below, limit=_PAGE
+            )
             for record in map(record_of, texts):
                 if record.who.startswith(EXTERNAL_LOGIN_PREFIXES) and (
                     record.role or record.action in _LOGINS

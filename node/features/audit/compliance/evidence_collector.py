@@ -31,6 +31,8 @@ from node.features.audit.compliance.log_checks import LOOKBACK_ACTIONS, PERIOD_A
 from node.features.audit.compliance.processing_record import ProcessingRecordBuilder
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
+from node.features.audit.moves.reader import MovedRecords
+from node.features.audit.moves.state import AUDIT_BLOCKS
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
@@ -46,6 +48,7 @@ running_total_max: Final = 16
 _ABANDON_AFTER_S: Final = 60.0
 """Unfinished work is discarded after this time without a request."""
 _SLICE: Final = 500  # Records per event loop iteration: about 2 ms.
+_REFUSED: Final = AuditRecordFilter(refused=True)
 
 
 @dataclass(slots=True)
@@ -61,7 +64,10 @@ class _LogScan:
 class EvidenceCollector:
     """Collects the evidence for one period. An interrupted step can be retried without counting anything twice."""
 
-    def __init__(self, leader: Coordinator, period: ReportPeriod, extent: PeriodExtent, now: int) -> None:
+    def __init__(
+        self, leader: Coordinator, period: ReportPeriod, extent: PeriodExtent, now: int, copied: int = 0
+    ) -> None:
+        """`copied` is the result of `MovedRecords.copied_up_to` for the period's tenant."""
         self._leader, self._period, self._extent, self._now = leader, period, extent, now
         self._end = min(period.until, now + 1)
         log_checker = self._log_checker = AuditLogChecker(
@@ -88,8 +94,15 @@ class EvidenceCollector:
                 extent.after,
                 extent.last,
             ),
-            _LogScan(rollbacks, self._rollbacks.append, extent.after, extent.next),
         ]
+        # A tenant's records from other partitions come first. They include those of an earlier stay in this one.
+        blocks = AUDIT_BLOCKS.of(leader.state).of_tenant(tenant or ALL)
+        self._blocks = [block for block in blocks if block.count and block.since < period.until]
+        self._has_moved_records = bool(self._blocks)
+        self._block_position = 0
+        for scan in self._scans:
+            scan.after = max(scan.after, copied)
+        self._scans.append(_LogScan(rollbacks, self._rollbacks.append, extent.after, extent.next))
         self._checked: ChainPosition | None = None
         self._is_checked = False
         self._records = self._records_left()
@@ -107,11 +120,13 @@ class EvidenceCollector:
     async def step(self) -> None:
         """Do the next unit of work. Raises `Unavailable`, after which it can be called again."""
         scan = next((each for each in self._scans if each.after < each.up_to), None)
-        if scan is not None:
+        if self._blocks:
+            await self._read_block()
+        elif scan is not None:
             await self._read(scan)
         elif not self._is_checked:
             await self._verify_chain()
-        elif not self._extent.last or self._now < self._period.since:
+        elif not (self._extent.last or self._has_moved_records) or self._now < self._period.since:
             # The current state is no evidence for it.
             self._finish(None, is_stored=False)
         elif (stored := self._stored_evidence()) is not None:
@@ -150,6 +165,24 @@ class EvidenceCollector:
             if position % _SLICE == 0:
                 await asyncio.sleep(0)
         scan.after = scan.up_to if found.next is None else found.next
+
+    async def _read_block(self) -> None:
+        """Check the next block of the records that the tenant has brought from another partition."""
+        checker, period = self._log_checker, self._period
+        texts = await self._leader.singleton(MovedRecords).texts(period.tenant or ALL, self._blocks[0])
+        for text in texts[self._block_position :]:
+            record = record_of(text)
+            is_in_period = period.since <= record.at < period.until
+            if is_in_period and _REFUSED.matches(record):
+                checker.consume_refused(record)
+            elif record.at < period.until and record.action in (
+                PERIOD_ACTIONS if is_in_period else LOOKBACK_ACTIONS
+            ):
+                checker.consume(record)
+            self._block_position += 1
+            if self._block_position % _SLICE == 0:
+                await asyncio.sleep(0)
+        self._blocks, self._block_position = self._blocks[1:], 0
 
     async def _verify_chain(self) -> None:
         """Verify the next rows of history.db against the chain. Segments are verified on every read. Raises
@@ -194,7 +227,7 @@ class EvidenceCollector:
             **self._log_checker.finish(state_evidence.protected if state_evidence else []),
             "log-whole": extent.gaps,
         }
-        has_records = extent.has_records and self._now >= self._period.since
+        has_records = (extent.has_records or self._has_moved_records) and self._now >= self._period.since
         lacks = (self._log_checker.is_overrun, extent.lacks_before)
         interventions = self._log_checker.interventions
         self.evidence = ReportEvidence(
@@ -222,11 +255,12 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
     if period not in known:
         now = to_milliseconds(leader.cluster_clock.now())
         extent = await find_period_extent(leader.singleton(AuditLog), period, now)
+        copied = await leader.singleton(MovedRecords).copied_up_to(period.tenant or ALL)
         own = sum(each.tenant == period.tenant for each in known)
         if own >= under_way_max or len(known) >= running_total_max:
             text = f"reports for {len(known)} periods are already being generated; wait for one to finish"
             raise Overloaded(text, limit="reports.under_way_max", retry_after_s=5.0)
-        known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now))
+        known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now, copied))
     collector = known[period]
     collector.requested_at = clock()
     async with collector.lock:

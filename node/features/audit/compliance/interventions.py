@@ -70,7 +70,7 @@ class InterventionLog:
     def extend(self, count: int, listed: list[Intervention]) -> None:
         """Add the interventions of another partition."""
         self.count += count
-        self._listed += listed[: interventions_max - len(self._listed)]
+        self._listed = sorted(self._listed + listed, key=lambda each: each.at)[:interventions_max]
 
     def listed(self) -> list[Intervention]:
         """Return the first `interventions_max` interventions."""

@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
 _MOVED_NOTE: Final = (
-    "This tenant has moved between partitions, and this report uses the audit log of its current one. Its records "
-    "in other partitions, including its changes to tokens and other shared settings, appear in the report for all "
-    "tenants."
+    "This tenant has moved between partitions. This report includes the audit records that it has brought along, with "
+    "their original numbers, but states the coverage of only its current partition's log. Changes to tokens and other "
+    "shared settings that it made from outside the partition default appear in the report for all tenants."
 )
 
 

@@ -10,7 +10,7 @@ from node.cluster.payloads.service import PayloadService
 from node.coordinator.interface.audit import record_of
 from node.coordinator.interface.leader import Coordinator
 from node.errors import Unavailable
-from node.features.audit.moves.state import AUDIT_BLOCKS, AuditBlock, copied_up_to
+from node.features.audit.moves.state import AUDIT_BLOCKS, AuditBlock
 from node.features.audit.storage.reader import AuditLog, AuditSearchPage
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.search import PAGE_S
@@ -23,12 +23,11 @@ _SLICE: Final = 512  # Records decoded per event loop iteration.
 
 
 class MovedRecords:
-    """One replica's access to the blocks. The background service sets its attributes."""
+    """One replica's access to the blocks. The background service sets `payloads`."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self.payloads: PayloadService | None = None
-        self.partition = 0
 
     async def texts(self, tenant: str, block: AuditBlock) -> list[bytes]:
         """Return the records of a block, oldest first. The payload store verifies its hash."""
@@ -39,6 +38,19 @@ class MovedRecords:
         data = b"".join([chunk async for chunk in self.payloads.read(block.payload, tenant)])
         return (await asyncio.to_thread(zlib.decompressobj().decompress, data, BLOCK_BYTES_MAX)).split(b"\n")
 
+    async def copied_up_to(self, tenant: str) -> int:
+        """Return the last number of this partition's chain that the tenant's blocks cover, from an earlier stay here.
+
+        The chain is recognized by its hash, because a restore changes its ID and can discard its newest records.
+        """
+        state, log = self._coordinator.state, self._coordinator.singleton(AuditLog)
+        for block in reversed(AUDIT_BLOCKS.of(state).of_tenant(tenant)):
+            if block.is_final and block.hash and 0 < block.last <= state.audit.number:
+                end = (await log.read(block.last - 1, block.last)).end
+                if (end.number, end.hash) == (block.last, block.hash):
+                    return block.last
+        return 0
+
     async def newest(self, criteria: AuditRecordFilter, *, below: int, limit: int) -> AuditSearchPage:
         """Search like `AuditLog.newest`, and continue a search for one tenant in its blocks."""
         state, log, tenant = self._coordinator.state, self._coordinator.singleton(AuditLog), criteria.tenant
@@ -47,7 +59,7 @@ class MovedRecords:
         found: list[bytes] = []
         if below not in _MOVED_CURSORS:
             # The blocks of a tenant that has returned include this chain's older records, in the right order.
-            after = copied_up_to(state, tenant, self.partition)
+            after = await self.copied_up_to(tenant)
             found, cursor = await log.newest(criteria, below=below, limit=limit, after=after)
             if cursor is not None:
                 return AuditSearchPage(found, cursor)

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.state import ApplyContext
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
 from node.feature_levels import LEVEL_0_23
 
@@ -18,8 +18,7 @@ class AuditBlock(Struct, frozen=True, array_like=True):
     """A tenant's records among the numbers `after` + 1 to `last` of the chain that it left in the move `epoch`."""
 
     epoch: int
-    partition: int  # the number of the partition that has the chain
-    chain: str  # its ID, as in seals
+    chain: str  # the chain's ID, as in seals
     after: int
     last: int
     hash: bytes  # of that chain at `last`; empty if that record no longer exists
@@ -48,12 +47,6 @@ class AuditBlocks(Rows[BlockKey, AuditBlock]):
 AUDIT_BLOCKS: Final = Table(
     "moved_audit", "tenant TEXT, epoch INTEGER, after_number INTEGER, row BLOB", AuditBlocks, home="tenant"
 )
-
-
-def copied_up_to(state: State, tenant: str, partition: int) -> int:
-    """Return the last number of a partition's chain that the tenant's blocks cover, from an earlier stay there."""
-    blocks = AUDIT_BLOCKS.of(state).of_tenant(tenant)
-    return max([0, *(block.last for block in blocks if block.partition == partition)])
 
 
 class AddAuditBlock(Command, frozen=True, tag=576):

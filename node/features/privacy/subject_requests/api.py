@@ -24,8 +24,10 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
-from node.caller import acting_as
-from node.errors import Conflict, Overloaded, ThaiyyalError
+from node.caller import ANY_EPOCH, acting_as
+from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.rpc.queries import LeaderCaller
+from node.errors import Conflict, OutsideRegion, Overloaded, ThaiyyalError
 from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.privacy.subject_requests import unclassified
@@ -254,7 +256,28 @@ async def _prepare_export(
     await call.check(Permission.AUDIT, TENANT)
     is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
     query = GetLoginRecords(fields.login, None if is_everywhere else call.caller.tenant)
-    return {"login": fields.login}, partial(stream_login_export, reader, query, await call.call_leader(query))
+    leaders, omitted = await _other_leaders(call) if is_everywhere else ([], [])
+    logs = [(each, await each(query)) for each in (call.call_leader, *leaders)]
+    return {"login": fields.login, "omitted_partitions": omitted}, partial(stream_login_export, query, logs)
+
+
+async def _other_leaders(call: Call) -> tuple[list[LeaderCaller], list[str]]:
+    """Return the leaders of the other partitions, and the names of those whose records must not reach this node."""
+    leaders, omitted = list[LeaderCaller](), list[str]()
+
+    async def call_without_epoch(call_leader: LeaderCaller, query: Any) -> Any:
+        with acting_as(replace(call.caller, epoch=ANY_EPOCH, carries=0)):
+            return await call_leader(query)
+
+    for name in (DEFAULT_PARTITION, *call.node.partitions.directory.partitions):
+        if name != call.node.partition.name:
+            try:
+                server = await call.server.routing.server_of(name)
+            except OutsideRegion:
+                omitted.append(name)
+            else:
+                leaders.append(partial(call_without_epoch, server.node.call_leader))
+    return leaders, omitted
 
 
 def _fingerprint(digest: bytes) -> str:

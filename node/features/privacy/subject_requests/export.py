@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from node.api.responses.json_types import render
 from node.api.responses.render import time_or_null
 from node.api.shared.step_logs import StepLogSource
+from node.cluster.rpc.queries import LeaderCaller
 from node.features.privacy.subject_requests.document import ByteStream, ExportDocument
 from node.features.privacy.subject_requests.execution_values import ExecutionValues, LocatedValue
 from node.features.privacy.subject_requests.locations import DataLocation, rows_per_query_max
@@ -244,16 +245,18 @@ def _body_of(stored: bytes) -> bytes:
 
 
 async def stream_login_export(
-    reader: SubjectDataReader, query: GetLoginRecords, page: LoginRecordPage, document: ExportDocument
+    query: GetLoginRecords, logs: list[tuple[LeaderCaller, LoginRecordPage]], document: ExportDocument
 ) -> ByteStream:
-    """Yield the archive with the audit records of a login. `page` is the result of `query`."""
-    while True:
-        for record in page.items:
-            await document.add_record(record)
-        async for part in document.flush_files():
-            yield part
-        if not page.below:
-            break
-        page = await reader.node.call_leader(replace(query, below=page.below))
+    """Yield the archive with the audit records of a login. `logs` has each partition's leader and its first page."""
+    for call_leader, first in logs:
+        page = first
+        while True:
+            for record in page.items:
+                await document.add_record(record)
+            async for part in document.flush_files():
+                yield part
+            if not page.below:
+                break
+            page = await call_leader(replace(query, below=page.below))
     async for part in document.finish({}):
         yield part

@@ -36,7 +36,7 @@ def render_index(summary: Mapping[str, Any], body: str, pages: int) -> str:
     """Render the first page, which has the summary."""
     is_login = "login" in summary
     title = f"Records of {summary['login']}" if is_login else f"Data about {summary['subject']}"
-    facts = {"Records, newest first": str(summary["counts"]["records"])} if is_login else _facts(summary)
+    facts = _login_facts(summary) if is_login else _facts(summary)
     made = (
         f'<p class="quiet">As of {_format_time(summary["made_at"])}. Times are UTC. Machine-readable '
         'version: <a href="data.json">data.json</a>.</p>'
@@ -102,6 +102,15 @@ def render_json(found: Any) -> str:
         return f'<a href="{path}">{escape(str(found.get("name") or path))}</a>'
     items = [f"<dt>{escape(name)}</dt><dd>{render_json(each)}</dd>" for name, each in found.items()]
     return f"<dl>{''.join(items)}</dl>"
+
+
+def _login_facts(summary: Mapping[str, Any]) -> dict[str, str]:
+    return {
+        "Records, newest first": str(summary["counts"]["records"]),
+        "Omitted partitions, whose records must stay in other regions": ", ".join(
+            summary["omitted_partitions"]
+        ),
+    }
 
 
 def _facts(summary: Mapping[str, Any]) -> dict[str, str]:

@@ -17,6 +17,7 @@ from node.cluster.rpc.queries import Query
 from node.coordinator.interface.approvals import names_of_login
 from node.coordinator.interface.audit import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
+from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.privacy.protection.data_classes import CLASSES
@@ -303,7 +304,7 @@ class GetLoginRecords(Query[LoginRecordPage], frozen=True, tag=7):
         await leader.singleton(AuditLog).head()
         # common to all its names
         audit_filter = AuditRecordFilter(tenant=self.of_tenant, who=self.login.rpartition(":")[2])
-        texts, more = await leader.singleton(AuditLog).newest(
+        texts, more = await leader.singleton(MovedRecords).newest(
             audit_filter, below=self.below, limit=_RECORDS_PAGE_SIZE
         )
         callers = [record_of(text).who for text in texts]

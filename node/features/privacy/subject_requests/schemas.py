@@ -82,11 +82,15 @@ _RECORD: Final = object_of(
         "action": TEXT,
     }
 )
+_LOGIN: Final = {
+    "login": TEXT,
+    "omitted_partitions": _described(
+        _list(TEXT), "The partitions whose records are missing, because they must stay in other regions."
+    ),
+    "records": _list(_RECORD),
+}
 EXPORT: Final[Json] = {
     "$schema": "https://json-schema.org/draft/2020-12/schema",
     "title": "The data of a person, or the audit records of a login",
-    "oneOf": [
-        object_of(_HEAD | each) | {"additionalProperties": False}
-        for each in (_PERSON, {"login": TEXT, "records": _list(_RECORD)})
-    ],
+    "oneOf": [object_of(_HEAD | each) | {"additionalProperties": False} for each in (_PERSON, _LOGIN)],
 }
