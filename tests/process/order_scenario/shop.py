@@ -11,6 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.process.order_scenario.workflows import FEE
+from tests.support.nodes.partitions import move_tenant
 from tests.support.servers.ledger import Behaviour
 from tests.waiting import eventually
 from thaiyyal.client import SyncClient
@@ -27,9 +28,10 @@ ORDERS_SQL = """
 class Shop(ExitStack):
     """Sends orders to the webhook, and remembers the execution of each order and every manual intervention."""
 
-    def __init__(self, cluster, payments):
+    def __init__(self, cluster, payments, tenant="default"):
         super().__init__()
         self.payments = payments
+        self.tenant = tenant
         self.move_to(cluster)
         self.first_day = datetime.now(UTC).date()
         self.webhook_path = ""
@@ -42,7 +44,13 @@ class Shop(ExitStack):
     def move_to(self, cluster):
         """Send all further requests to this cluster."""
         self.cluster = cluster
-        self.admin = self.enter_context(cluster.client())
+        addresses = [node.address for node in cluster.nodes.values()]
+        self.admin = self.enter_context(SyncClient(addresses, tenant=self.tenant))
+
+    def change_partition(self):
+        """Move the tenant from the partition `default` to `second`, or back."""
+        is_in_default = self.admin.tenants.get(self.tenant).partition == "default"
+        move_tenant(self.nodes()[0], self.tenant, "second" if is_in_default else "default")
 
     def nodes(self):
         """Return the nodes that are running."""
@@ -101,7 +109,7 @@ class Shop(ExitStack):
         assert {each["id"]: each["finalOutput"] for each in found} == outputs
         durations = {each["id"]: pytest.approx(each["durationS"], abs=1e-6) for each in found}
         for node in self.nodes():
-            with node.client() as client:
+            with SyncClient(node.address, tenant=self.tenant) as client:
                 self._compare_api(client, outputs, durations)
                 self._compare_analytics(client, charged, durations)
         assert self.admin.cost.report()["total"]["meters"] == FEE * len(charged)
@@ -123,7 +131,12 @@ class Shop(ExitStack):
         assert bool(result.withheld) == (None in self.totals.values())
 
     def _compare_compliance_report(self):
-        report = self.admin.compliance.report("soc2", self.first_day, datetime.now(UTC).date())
-        listed = report["interventions"]
-        assert [each["kind"] for each in listed] == [kind for kind, _ in self.interventions]
-        assert all(name in each["what"] for each, (_, name) in zip(listed, self.interventions, strict=True))
+        today = datetime.now(UTC).date()
+        for tenant in [None] if self.tenant == "default" else [self.tenant, None]:
+            listed = self.admin.compliance.report("soc2", self.first_day, today, tenant=tenant)[
+                "interventions"
+            ]
+            assert [each["kind"] for each in listed] == [kind for kind, _ in self.interventions], listed
+            assert all(
+                name in each["what"] for each, (_, name) in zip(listed, self.interventions, strict=True)
+            )

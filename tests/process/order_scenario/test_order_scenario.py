@@ -1,5 +1,9 @@
 """An order workflow uses the features together, and every report must agree with the payment service."""
 
+import json
+import zipfile
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from datetime import UTC, datetime
 
 import pytest
@@ -9,6 +13,7 @@ from tests.process.order_scenario.shop import Shop
 from tests.process.order_scenario.workflows import FEE, SHIPPING
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import run_cli
+from tests.support.nodes.partitions import create_partition
 from tests.support.rigs.classified_data import node_options
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
@@ -18,15 +23,31 @@ pytestmark = pytest.mark.timeout(600)
 
 
 def test_every_report_agrees_with_the_payment_service_after_each_stage(tmp_path):
-    options = (*node_options(tmp_path), "--load", "tests.process.order_scenario.steps")
-    with (
-        ledger() as payments,
-        running_cluster(tmp_path, options=options) as cluster,
-        Shop(cluster, payments) as shop,
-    ):
+    with running_shop(tmp_path, "default") as shop:
         for stage in STAGES:
             stage(shop)
             shop.compare_with_payment_service()
+
+
+@pytest.mark.slow
+def test_every_report_also_agrees_if_the_tenant_changes_its_partition_after_each_stage(tmp_path):
+    with running_shop(tmp_path, "shop") as shop:
+        create_partition(shop.nodes()[0], "second", voters=3)
+        for stage in [*STAGES[:3], *MOVE_STAGES, *STAGES[3:]]:
+            stage(shop)
+            shop.change_partition()
+            shop.compare_with_payment_service()
+
+
+@contextmanager
+def running_shop(directory, tenant):
+    options = (*node_options(directory), "--load", "tests.process.order_scenario.steps")
+    with (
+        ledger() as payments,
+        running_cluster(directory, options=options) as cluster,
+        Shop(cluster, payments, tenant) as shop,
+    ):
+        yield shop
 
 
 def open_the_shop(shop):
@@ -56,6 +77,60 @@ def approve_a_large_order(shop):
     shop.operator.decisions.answer(question, "approved")
     shop.wait_for("large")
     assert shop.charged()["large"] == 5000 + SHIPPING
+
+
+def move_there_and_back_while_orders_are_in_flight(shop):
+    admin = shop.admin
+    unapproved = shop.order("unapproved", 4000)
+    shop.behaviours["in-doubt"] = Behaviour(status=504, applies_despite_error=True)
+    shop.order("in-doubt", 40)
+    [letter] = eventually(lambda: admin.dead_letters.list(workflow="charge")[0])
+    shop.behaviours["paying"] = Behaviour(hangs=True)
+    shop.order("paying", 70)
+    eventually(lambda: "paying" in shop.charged())
+
+    source = admin.tenants.get(shop.tenant).partition
+    with ThreadPoolExecutor(1) as pool:
+        moves = pool.submit(lambda: [shop.change_partition() for _ in range(2)])
+        names = (f"moving-{number}" for number in range(50))
+
+        def take_orders_until(condition):
+            while not condition() and (name := next(names, None)):
+                shop.order(name, 15)
+                shop.wait_for(name)
+            eventually(condition, timeout_s=120)
+
+        take_orders_until(lambda: moves.done() or admin.tenants.get(shop.tenant).partition != source)
+        shop.payments.answer_waiting()  # The source relays the result of the payment that it is still running.
+        take_orders_until(moves.done)
+        moves.result()
+
+    shop.order("small-0", 10)  # The sender repeats a delivery from before the moves.
+    shop.operator.decisions.answer(f"{unapproved}/manager", "approved")
+    shop.operator.dead_letters.redrive(letter.id)
+    shop.wait_for(*shop.executions)
+    assert [each.body["order"] for each in shop.payments.attempts].count("paying") == 1
+
+
+def find_the_operators_approvals_from_both_partitions(shop):
+    def approvals(client):
+        path = shop.cluster.directory / "operator.zip"
+        client.subject_requests.export_login("operator", path)
+        with zipfile.ZipFile(path) as archive:
+            records = json.loads(archive.read("data.json"))["records"]
+        path.unlink()
+        return sorted(each["target"] for each in records if each["action"] == "signalExecution")
+
+    approved = sorted(shop.executions[name] for name in ("large", "unapproved"))
+    assert approvals(shop.admin) == approved
+    tenant_admin = shop.client_with(shop.admin.access.create_token("tenant-admin", role="admin"))
+    assert approvals(tenant_admin) == approved
+    plan = shop.admin.access.plan_rules(
+        'forbid (principal, action, resource) when { principal.name == "operator" };'
+    )
+    assert sum(each["count"] for each in plan["changes"] if each["operation"] == "signalExecution") == len(
+        approved
+    )
 
 
 def limit_support_to_reading_orders(shop):
@@ -137,13 +212,13 @@ def correct_orders_by_hand(shop):
 
 def use_up_the_budget(shop):
     admin = shop.admin
-    admin.cost.put_budget("default", "month", FEE)
-    eventually(lambda: admin.cost.budget("default", "month")["state"] == "used_up")
+    admin.cost.put_budget(shop.tenant, "month", FEE)
+    eventually(lambda: admin.cost.budget(shop.tenant, "month")["state"] == "used_up")
     id = shop.order("over-budget", 60, status=202)  # The sender does not wait for the `respond` step.
     assert admin.get(id).status == "queued"
     assert "budget" in run_cli("doctor", "--json", node=shop.nodes()[0]).stdout
     shop.compare_with_payment_service()
-    admin.cost.put_budget("default", "month", 1000)
+    admin.cost.put_budget(shop.tenant, "month", 1000)
     shop.wait_for("over-budget")
 
 
@@ -195,6 +270,10 @@ def seconds_since(time):
     return (datetime.now(UTC) - datetime.fromisoformat(time)).total_seconds()
 
 
+MOVE_STAGES = [
+    move_there_and_back_while_orders_are_in_flight,
+    find_the_operators_approvals_from_both_partitions,
+]
 STAGES = [
     open_the_shop,
     take_orders_from_the_webhook,

@@ -68,6 +68,11 @@ class Ledger:
         assert self._loop is not None
         self._loop.call_soon_threadsafe(self._closing.set)
 
+    def answer_waiting(self) -> None:
+        """Release the responses that hang or are delayed now. Later requests can hang again."""
+        assert self._loop is not None
+        self._loop.call_soon_threadsafe(lambda: self._closing.set() or self._closing.clear())
+
     def url(self, name: str) -> str:
         """Return the URL to which steps send the named effect."""
         return f"{self.address}/{name}"
