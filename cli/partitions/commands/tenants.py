@@ -132,13 +132,13 @@ def cancel_move_command(tenant: str, addresses: list[str], as_json: bool) -> Non
 def recover_command(tenant: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Resume a paused tenant in its old partition, because the target of its move is permanently lost.
 
-    If the target had already taken over, the work that it did is lost, and its writes may be repeated.
+    No step is repeated. If the target returns, it deletes its copy.
 
     \b
     Example:
       thaiyyal-node tenants recover shop-eu
     """
-    confirm(f"Is the target of the move of {tenant} permanently lost, with all its nodes stopped?", yes)
+    confirm(f"Give up the move of {tenant}, and resume the tenant in its old partition?", yes)
     _report(call_node(addresses, lambda client: client.tenants.recover(tenant)), as_json=as_json)
 
 

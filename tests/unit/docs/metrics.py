@@ -33,8 +33,8 @@ Each node also reports `process_…` and `python_…` metrics about its own proc
 The number of label values is limited. HTTP routes are labelled by their pattern, not by the actual path. If there are
 more than 100 queues, the smallest are summed under the label value `other`.
 
-The series of a [partition](../operations/partitions.md) other than `default` also have the label `partition`. Metrics of
-the node itself, such as those of the API, the disk and gossip, never have it.
+The series of a [partition](../operations/partitions.md) other than `default` also have the label `partition`.
+Metrics of the node itself, such as those of the API, the disk and gossip, never have it.
 """
 
 
