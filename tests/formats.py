@@ -47,7 +47,8 @@ from node.coordinator.run import commands
 from node.coordinator.state import state
 from node.coordinator.state.auth import access, api_tokens, rbac
 from node.coordinator.state.cluster import members, moved_history, trust
-from node.coordinator.state.cluster.tenant_homes import HandedAttempt, TenantHome
+from node.coordinator.state.cluster.handed_attempts import HandedAttempt
+from node.coordinator.state.cluster.tenant_homes import TenantHome
 from node.coordinator.state.cost import usage
 from node.coordinator.state.executions import compensable_children, deadletters, execution, journal, sleep
 from node.coordinator.state.flow_control import breakers, keyed_state

@@ -10,4 +10,5 @@ from node.coordinator.run.handover import (
     handed_keys,
     settle_attempts,
 )
-from node.coordinator.state.cluster.tenant_homes import HandedAttempt, Phase, TenantHome, moved_text
+from node.coordinator.state.cluster.handed_attempts import HandedAttempt
+from node.coordinator.state.cluster.tenant_homes import Phase, TenantHome, moved_text

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from node.coordinator.run.commands.executions import AttemptWithheld, Completed, Lost, Withdrawn
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.cluster.tenant_homes import HandedAttempt, TenantHome
+from node.coordinator.state.cluster.handed_attempts import HandedAttempt
+from node.coordinator.state.cluster.tenant_homes import TenantHome
 from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
 from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.refusal import Refusal

@@ -7,20 +7,20 @@ table names its mover:
 
 A table also needs its own mover if its rows have deadlines in cluster time, or if `Rows.__setitem__` and
 `Rows.__delitem__` do not maintain all of its indexes. node/features/partitions/tenant_state uses the movers.
+
+The movers of the core tables are in core_movers.py, because `State` imports the modules of those tables.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Columns, TableMover
 from node.tenants import name_of
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
-    from node.coordinator.state.tables import Columns, Table
 
 K = TypeVar("K")
 R = TypeVar("R")
@@ -71,11 +71,8 @@ def tenant_in_name(key: Any) -> str:
     return name_of(first_column(key))[0]
 
 
-class RowMover(Generic[K, R]):
+class RowMover(TableMover, Generic[K, R]):
     """Finds, converts, stores and deletes the rows of a tenant in one table."""
-
-    table: Table[Any]
-    """The table, which sets this attribute."""
 
     def __init__(
         self,

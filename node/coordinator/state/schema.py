@@ -12,10 +12,13 @@ from node.coordinator.state.auth.access import API_TOKENS, QUOTAS
 from node.coordinator.state.auth.change_requests import REQUESTS
 from node.coordinator.state.auth.principals import PRINCIPALS
 from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
+from node.coordinator.state.cluster.handed_attempts import HANDED_ATTEMPTS
 from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
 from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
-from node.coordinator.state.cluster.tenant_homes import HANDED_ATTEMPTS, TENANT_HOMES
+from node.coordinator.state.cluster.tenant_homes import TENANT_HOMES
 from node.coordinator.state.commands import Batch, BatchPart, Command
+from node.coordinator.state.core_movers import CORE_MOVERS
+from node.coordinator.state.core_shared_rows import CORE_SHARED_ROWS
 from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.cost.usage import USAGE
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
@@ -29,6 +32,7 @@ from node.coordinator.state.resources.packages import PACKAGES
 from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.resources.vault import VAULT
 from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
+from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
 from node.feature_levels import BASE_LEVEL
@@ -72,6 +76,15 @@ CORE: Final[Tables] = (
 )
 
 
+def _complete_declaration(table: Table[Any]) -> None:
+    """Give a table the mover and the shared rows that its own module does not declare."""
+    table.shared = CORE_SHARED_ROWS.get(table, table.shared)
+    if table in CORE_MOVERS:
+        table.set_mover(CORE_MOVERS[table])
+    elif table.mover is None and table.home != "cluster" and table.key_columns[0] == "tenant":
+        table.set_mover(RowMover())
+
+
 class Schema:
     """The replicated tables that this version knows, the commands that change them, and the extensions."""
 
@@ -80,6 +93,9 @@ class Schema:
     ) -> None:
         self.extensions = Extensions(extensions)
         self.tables = tables
+        for table in tables:
+            if isinstance(table, Table):
+                _complete_declaration(table)
         self.commands = tuple(commands)
         self._levels = {each.__struct_config__.tag: each.feature_level for each in commands}
         known: Any = Union[self.commands]  # noqa: UP007 - built at runtime

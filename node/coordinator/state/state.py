@@ -17,9 +17,10 @@ from node.coordinator.state.audit.audit_chain import AuditChain
 from node.coordinator.state.auth.access import AccessTables
 from node.coordinator.state.auth.change_requests import ChangeRequests
 from node.coordinator.state.auth.rbac import RbacTables
+from node.coordinator.state.cluster.handed_attempts import HandedAttempts
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
-from node.coordinator.state.cluster.tenant_homes import HandedAttempts, TenantHomes
+from node.coordinator.state.cluster.tenant_homes import TenantHomes
 from node.coordinator.state.cost.node_time import NodeTime
 from node.coordinator.state.cost.usage import UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters

@@ -24,7 +24,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.timers import TimerSet
 
 if TYPE_CHECKING:
@@ -243,6 +242,13 @@ class SharedRows:
             table.of(state)[key] = row
 
 
+class TableMover:
+    """The base class of `RowMover`, which this module cannot import because it depends on `State`."""
+
+    table: Table[Any]
+    """The table, which sets this attribute."""
+
+
 class SqliteTable:
     """The SQLite schema and statements of a table. The first `keys` columns are its primary key."""
 
@@ -300,7 +306,7 @@ class Table(SqliteTable, Generic[T]):
         *,
         home: Home,
         at: str = "",
-        mover: RowMover[Any, Any] | None = None,
+        mover: TableMover | None = None,
         **options: Any,
     ) -> None:
         """Declare a table. `at` is the attribute path of the rows in `State`; without it, they are in `State.more`."""
@@ -311,12 +317,14 @@ class Table(SqliteTable, Generic[T]):
         self._get: Callable[[TableOwner], Any] = attrgetter(at)
         self._kind = kind
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
-        if mover is None and home != "cluster" and self.key_columns[0] == "tenant":
-            mover = RowMover()
-        self.mover = mover
-        """Moves a tenant's rows to another partition. If it is None, the rows stay."""
+        self.mover: TableMover | None = None
+        """Moves a tenant's rows to another partition. If it is None, the rows stay. `Schema` sets the default."""
         if mover is not None:
-            mover.table = self
+            self.set_mover(mover)
+
+    def set_mover(self, mover: TableMover) -> None:
+        """Attach the mover of this table's rows."""
+        self.mover, mover.table = mover, self
 
     def of(self, state: TableOwner) -> T:
         """Return this table's rows in a state."""

@@ -6,18 +6,14 @@ full, expired tokens are removed first, and then new rows are rejected.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 
 class AccessLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -114,16 +110,10 @@ API_TOKENS: Final = Table(
 )
 
 
-class _QuotaMover(RowMover[str, Quota]):
-    def after_changes(self, state: State) -> None:
-        state.access.quota_changes += 1
-
-
 QUOTAS: Final = Table(
     "quotas",
     "tenant TEXT, row BLOB",
     Rows[str, Quota],
     home="tenant",
     at="access.quotas",
-    mover=_QuotaMover(),
 )

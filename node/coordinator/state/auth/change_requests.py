@@ -6,7 +6,7 @@ follows a `ClaimChangeRequest` in the same log entry, which lets only one node's
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -14,11 +14,7 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 WAITING, AGREED, DONE, EXPIRED = "waiting", "agreed", "done", "expired"
 DUE_S: Final = 86_400.0
@@ -219,16 +215,10 @@ class ChangeRequests(Rows[RequestKey, ChangeRequest]):
         assert all(number <= self._newest[tenant] for tenant, number in self)
 
 
-class _RequestMover(RowMover[RequestKey, ChangeRequest]):
-    def after_changes(self, state: State) -> None:
-        state.requests.index_numbers()
-
-
 REQUESTS: Final = Table(
     "access_requests",
     "tenant TEXT, number INTEGER, row BLOB",
     ChangeRequests,
     home="tenant",
     at="requests",
-    mover=_RequestMover("until", "urgent_until"),
 )

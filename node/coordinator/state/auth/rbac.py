@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.auth.principals import Principals
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowMover
-from node.coordinator.state.tables import Rows, SharedRows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 
 ALL: Final = "*"
 """The tenant name that stands for all tenants."""
@@ -140,25 +136,12 @@ class RbacTables:
         assert all(row.text for row in self.texts.values()), "no rules are no row"
 
 
-class _RightsMover(RowMover[object, object]):
-    def after_changes(self, state: State) -> None:
-        state.rights.changes += 1
-        state.rights.text_changes += 1
-
-
-class _ClusterRules(SharedRows):
-    def write(self, table: Table[Any], state: State, key: str, row: PolicyText | None) -> None:
-        state.rights.store_rules(key, row)
-
-
 RULE_TEXTS: Final = Table(
     "access_rules",
     "tenant TEXT, row BLOB",
     Rows[str, PolicyText],
     home="tenant",
     at="rights.texts",
-    mover=_RightsMover(),
-    shared=_ClusterRules(ALL),
 )
 GRANTS: Final = Table(
     "access_grants",
@@ -166,5 +149,4 @@ GRANTS: Final = Table(
     Rows[GrantKey, TemporaryGrant],
     home="tenant",
     at="rights.grants",
-    mover=_RightsMover("until"),
 )

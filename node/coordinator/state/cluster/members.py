@@ -12,7 +12,7 @@ rejected because it has no token.
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -20,13 +20,9 @@ from msgspec.structs import replace
 
 from node.coordinator.state.cluster.trust import Trust, trust_after_removal
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowLimit, RowMover, tenant_in_name
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.feature_levels import BASE_LEVEL
 from node.resource_offer import ResourceOffer
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 Role = Literal["voter", "worker"]
 TokenRole = Literal["voter", "worker", "any"]
@@ -419,19 +415,10 @@ TRUST: Final = SingleRowTable(
 """The four tables above describe the cluster and not its work. Copies omit them, as a copy starts a new cluster."""
 
 
-class _ClientMover(RowMover[str, bytes]):
-    def after_changes(self, state: State) -> None:
-        state.membership.rebuild_indexes()
-
-
 CLIENTS: Final = Table(
     "named_clients",
     "name TEXT, spec BLOB",
     Rows[str, bytes],
     home="tenant",
     at="membership.clients",
-    mover=_ClientMover(
-        key_owner=tenant_in_name,
-        limit=RowLimit("members.named_clients_max", lambda state: state.limits.members.named_clients_max),
-    ),
 )

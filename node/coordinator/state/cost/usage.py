@@ -7,18 +7,14 @@ first, so no failure causes double counting. The usage of a single execution is 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
 from node.language.messages import REGION_WAIT_METER, USAGE_AMOUNT_MAX, AttemptOccupancy, ResourceSize, Usage
 from node.language.policies.resources import CPU, GIB, KIND_LABEL, MEMORY, SLOTS
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 DAY_S: Final = 86_400.0
 UsageKey = tuple[int, str, str]
@@ -210,16 +206,10 @@ class UsageTable:
         assert all(row.executions <= row.attempts for row in self.rows.values())
 
 
-class _UsageMover(RowMover[UsageKey, UsageRow]):
-    def after_changes(self, state: State) -> None:
-        state.usage.rebuild_indexes()
-
-
 USAGE: Final = Table(
     "usage",
     "day INTEGER, tenant TEXT, workflow_id TEXT, row BLOB",
     Rows[UsageKey, UsageRow],
     home="slice",
     at="usage.rows",
-    mover=_UsageMover(key_owner=lambda key: key[1]),
 )

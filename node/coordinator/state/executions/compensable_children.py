@@ -13,7 +13,6 @@ from msgspec import Struct
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadTable
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
 
 
@@ -83,5 +82,4 @@ COMPENSABLE_CHILDREN: Final = Table(
     "id TEXT, row BLOB",
     CompensableChildren,
     home="slice",
-    mover=RowMover(row_owner=lambda row: row.tenant),
 )

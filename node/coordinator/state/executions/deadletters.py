@@ -16,17 +16,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec import Struct
 
-from node.coordinator.state.row_movers import Arrival, RowLimit, RowMover
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.language.messages import StepError
 from node.values.error_texts import normalize_error_text
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 DEAD_LETTER: Final = "dead_letter"
 PAUSE: Final = "pause"
@@ -245,36 +241,12 @@ class DeadLetters:
         )
 
 
-class _DeadLetterMover(RowMover[int, DeadLetter]):
-    """Moves dead letters with their numbers, and hides that from the subscribers to changes."""
-
-    def add(self, state: State, key: int, row: DeadLetter) -> None:
-        state.deadletters.add(row)
-        state.deadletters.touched.pop()
-        totals = state.deadletters.totals
-        totals.moved -= 1
-        totals.skipped = max(totals.skipped, key - totals.made)  # Later dead letters get higher numbers.
-
-    def delete(self, state: State, key: int) -> None:
-        state.deadletters.remove(key)
-        state.deadletters.touched.pop()
-        state.deadletters.totals.moved += 1
-
-    def complete(self, state: State, arrival: Arrival) -> None:
-        state.deadletters.totals.partition_number = arrival.partition_number
-
-
 DEAD_LETTERS: Final = Table(
     "dead_letters",
     "number INTEGER, row BLOB",
     Rows[int, DeadLetter],
     home="slice",
     at="deadletters.letters",
-    mover=_DeadLetterMover(
-        "expires",
-        row_owner=lambda row: row.tenant,
-        limit=RowLimit("dead_letters.count_max", lambda state: state.limits.dead_letters.count_max),
-    ),
 )
 TOTALS: Final = SingleRowTable(
     "dead_letter_totals", "row BLOB", DeadLetterTotals, home="cluster", shared=False, at="deadletters.totals"

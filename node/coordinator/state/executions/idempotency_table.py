@@ -8,15 +8,11 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.tables import Rows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 DedupeKey = tuple[str, str]
 """(owner, key). The owner is a tenant. For the keys of senders, a suffix that starts with a newline follows."""
@@ -108,21 +104,6 @@ class IdempotencyKeys(Rows[DedupeKey, DedupeRecord]):
         assert sorted(self._oldest) == sorted(map(self._first_of, clients))
 
 
-class _KeyMover(RowMover[DedupeKey, DedupeRecord]):
-    def add(self, state: State, key: DedupeKey, row: DedupeRecord) -> None:
-        state.dedupe.add(key, row)
-
-    def delete(self, state: State, key: DedupeKey) -> None:
-        state.dedupe.remove(key)
-
-    def store(self, state: State, key: DedupeKey, row: DedupeRecord | None) -> None:
-        if state.dedupe.get(key) != row:  # Removing a recent key is slow.
-            super().store(state, key, row)
-
-    def after_changes(self, state: State) -> None:
-        state.dedupe.index_oldest()
-
-
 DEDUPE: Final = Table(
     "dedupe",
     "tenant TEXT, key TEXT, execution_id TEXT, digest BLOB, at REAL, number INTEGER",
@@ -130,5 +111,4 @@ DEDUPE: Final = Table(
     home="slice",
     at="dedupe",
     order="number",
-    mover=_KeyMover("at", key_owner=lambda key: key[0].partition(SENDER_KEY_SUFFIX)[0]),
 )

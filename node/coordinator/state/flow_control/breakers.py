@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from node.coordinator.operations import BreakerState, ForcedState
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowLimit, RowMover
 from node.coordinator.state.tables import Rows, Table
 from node.language.messages import ControlPlan, SegmentResult, StepError
 from node.language.policies.node_labels import effective_labels
@@ -118,12 +117,6 @@ BREAKERS: Final = Table(
     Rows[str, Breaker],
     home="tenant",
     at="breakers.rows",
-    mover=RowMover(
-        "since",
-        "until",
-        row_owner=lambda row: row.tenant,
-        limit=RowLimit("breakers_max", lambda state: state.limits.breakers_max),
-    ),
 )
 
 

@@ -11,15 +11,11 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left, bisect_right
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.row_movers import Conversion, RowMover
 from node.coordinator.state.tables import Rows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 Key = tuple[str, str]  # (tenant, key)
 
@@ -285,34 +281,12 @@ def _check_key(key: Key, limits: KeyedLimits) -> None:
         raise KeyedLimitExceeded("key_chars_max", f"the key {key[1][:40]!r}… has {len(key[1])} characters")
 
 
-class _CacheMover(RowMover[Key, CachedValue]):
-    def add(self, state: State, key: Key, row: CachedValue) -> None:
-        state.keyed.add_cached(key, row)
-
-    def delete(self, state: State, key: Key) -> None:
-        state.keyed.delete(key, state.now)
-
-
-class _RateMover(RowMover[Key, RateReservations]):
-    def convert(self, row: RateReservations, conversion: Conversion) -> RateReservations:
-        return RateReservations(
-            list(map(conversion.time, row.slots)), row.window_s, conversion.time(row.ends)
-        )
-
-    def add(self, state: State, key: Key, row: RateReservations) -> None:
-        state.keyed.add_rate(key, row)
-
-    def delete(self, state: State, key: Key) -> None:
-        state.keyed.drop_rate(key)
-
-
 CACHE: Final = Table(
     "cache",
     "tenant TEXT, key TEXT, value BLOB, ends REAL",
     Rows[Key, CachedValue],
     home="slice",
     at="keyed.cache",
-    mover=_CacheMover("ends"),
 )
 RATES: Final = Table(
     "rates",
@@ -320,5 +294,4 @@ RATES: Final = Table(
     Rows[Key, RateReservations],
     home="slice",
     at="keyed.rates",
-    mover=_RateMover(),
 )

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.coordinator.state.tables import Rows, SharedRows, Table
+from node.coordinator.state.tables import Rows, Table
 from node.language.packages.descriptions import PackageDescription
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 Kind = Literal["steps", "connections", "triggers"]
 KINDS: Final[tuple[Kind, ...]] = ("steps", "connections", "triggers")
@@ -113,29 +110,12 @@ class StoredPackages(Rows[str, StoredPackage]):
         return self._catalog
 
 
-class _SharedPackages(SharedRows):
-    has_payloads = True
-
-    def payloads(self, row: StoredPackage) -> list[bytes]:
-        return row.payloads
-
-    def is_needed(self, state: State, key: str) -> bool:
-        """Return whether a workflow uses the package. It may have been registered during the removal."""
-        return any(each.references and key in each.plan.packages for each in state.definitions.values())
-
-    def write(self, table: Table[Any], state: State, key: str, row: StoredPackage | None) -> None:
-        if row is None:
-            for plan in [plan for plan, each in state.definitions.items() if key in each.plan.packages]:
-                del state.definitions[plan]
-        super().write(table, state, key, row)
-
-
 PACKAGES: Final = Table(
     "packages",
     "pin TEXT, row BLOB",
     StoredPackages,
     home="cluster",
-    shared=_SharedPackages(),
+    shared=True,  # see core_shared_rows.py
     at="packages",
     is_big=True,
 )

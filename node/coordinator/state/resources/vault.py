@@ -16,17 +16,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.row_movers import RowLimit, RowMover
-from node.coordinator.state.tables import Rows, SharedRows, Table
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 
 RowKind = Literal["key", "secret", "classes", "credentials"]
 RowName = tuple[str, str, str]  # (tenant, kind, name)
@@ -184,36 +179,10 @@ def links_in(rows: Mapping[tuple[str, str], VaultRow]) -> dict[str, str]:
 _NONE: Final[dict[tuple[str, str], VaultRow]] = {}
 
 
-class _VaultMover(RowMover[RowName, VaultRow]):
-    def add(self, state: State, key: RowName, row: VaultRow) -> None:
-        state.vault.put_unchecked(key, row)
-
-    def delete(self, state: State, key: RowName) -> None:
-        state.vault.delete(key)
-
-    def after_changes(self, state: State) -> None:
-        state.vault.has_class_keys = bool(state.vault.class_keys())
-
-
-class _ClusterRows(SharedRows):
-    """Shares the cluster's key for signed links, so that a link stays valid when its tenant moves."""
-
-    def select(self, table: Table[Any], state: State) -> dict[RowName, VaultRow]:
-        return {(CLUSTER, *name): row for name, row in state.vault.of_tenant(CLUSTER).items()}
-
-    def write(self, table: Table[Any], state: State, key: RowName, row: VaultRow | None) -> None:
-        if row is None:
-            state.vault.delete(key)
-        else:
-            state.vault.put_unchecked(key, row)
-
-
 VAULT: Final = Table(
     "vault",
     "tenant TEXT, kind TEXT, name TEXT, row BLOB",
     Rows[RowName, VaultRow],
     home="tenant",
     at="vault.rows",
-    mover=_VaultMover(limit=RowLimit("vault.rows_max", lambda state: state.limits.vault.rows_max)),
-    shared=_ClusterRows(),
 )

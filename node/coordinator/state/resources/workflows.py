@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from zlib import crc32
 
 import msgspec
@@ -17,12 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
-from node.coordinator.state.row_movers import Conversion, RowLimit, RowMover, tenant_in_name
 from node.coordinator.state.tables import Rows, Table
 from thaiyyal.api.workflows.names import LIVE, VersionPin
-
-if TYPE_CHECKING:
-    from node.coordinator.state.state import State
 
 labels_max: Final = 20
 """The maximum number of labels per workflow, including `live`."""
@@ -352,20 +348,6 @@ class DeletedWorkflow(Struct, array_like=True, frozen=True, gc=False):
     at: float
 
 
-class _WorkflowMover(RowMover[str, StoredWorkflow]):
-    def convert(self, row: StoredWorkflow, conversion: Conversion) -> StoredWorkflow:
-        if row.running is None:
-            return row
-        return replace(row, release=conversion.times(row.running, "began_at", "since"))
-
-    def plans_of(self, row: StoredWorkflow) -> Iterable[bytes]:
-        return [version.plan for version in row.versions]
-
-    def store(self, state: State, key: str, row: StoredWorkflow | None) -> None:
-        super().store(state, key, row)
-        state.workflows.touched.pop(key, None)  # For subscribers, the workflow has not changed.
-
-
 WORKFLOWS: Final = Table(
     "workflows",
     "id TEXT, row BLOB",
@@ -373,9 +355,6 @@ WORKFLOWS: Final = Table(
     home="tenant",
     at="workflows",
     is_big=True,
-    mover=_WorkflowMover(
-        key_owner=tenant_in_name, limit=RowLimit("workflows_max", lambda state: state.limits.workflows_max)
-    ),
 )
 DELETED: Final = Table(
     "deleted_workflows",
@@ -383,5 +362,4 @@ DELETED: Final = Table(
     Rows[str, DeletedWorkflow],
     home="tenant",
     at="deleted_workflows",
-    mover=RowMover(key_owner=tenant_in_name),
 )

@@ -13,5 +13,7 @@ _EXECUTION_MOVER: Final = ExecutionMover()
 
 def movers_of(state: State) -> dict[str, RowMover[Any, Any]]:
     """Return the movers by table name, including the one for live executions."""
-    tables = [table for table in state.tables if isinstance(table, Table)]
-    return {"executions": _EXECUTION_MOVER} | {table.name: table.mover for table in tables if table.mover}
+    movers = {table.name: table.mover for table in state.tables if isinstance(table, Table)}
+    return {"executions": _EXECUTION_MOVER} | {
+        name: each for name, each in movers.items() if isinstance(each, RowMover)
+    }
