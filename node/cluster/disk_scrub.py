@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from node.cluster.background import BackgroundService
-from node.coordinator.interface.leader import Coordinator, to_client_error
-from node.coordinator.interface.stores import scrub_stores
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.proposer import to_client_error
+from node.coordinator.state.store.scrubber import scrub_stores
 from node.errors import Unavailable
 from raft.errors import RaftError
 

@@ -3,7 +3,6 @@
 from node.coordinator.leader.tenant_handover import StopOrder
 from node.coordinator.run.handover import (
     AttemptOutcome,
-    active_attempt,
     apply_outcome,
     change_home,
     decode_outcome,
@@ -11,4 +10,4 @@ from node.coordinator.run.handover import (
     settle_attempts,
 )
 from node.coordinator.state.cluster.handed_attempts import HandedAttempt
-from node.coordinator.state.cluster.tenant_homes import Phase, TenantHome, moved_text
+from node.coordinator.state.cluster.tenant_homes import TenantHome

@@ -13,7 +13,6 @@ from node.coordinator.leader.operations.approvals import (
 )
 from node.coordinator.leader.operations.reruns import check_not_refused
 from node.coordinator.leader.pending_call import refusal_error
-from node.coordinator.leader.proposer import to_client_error
 from node.coordinator.leader.reads.duration_cache import (
     CachedDurations,
     DurationDetail,

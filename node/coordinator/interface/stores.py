@@ -20,5 +20,4 @@ from node.coordinator.state.store.history_copy import chunks_of, decode_record
 from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
-from node.coordinator.state.store.scrubber import scrub_stores
 from node.coordinator.state.store.stores import Stores

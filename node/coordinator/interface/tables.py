@@ -11,7 +11,6 @@ from node.coordinator.state.row_movers import (
     RowLimit,
     RowMover,
     Unwatch,
-    first_column,
     tenant_in_name,
     watch_changes,
 )
