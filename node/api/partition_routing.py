@@ -20,7 +20,7 @@ from node.api.route_spec import RouteSpec
 from node.api.tenant_locator import PARTITION_WAIT_S, TenantLocator
 from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller
-from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.partitions.local import LocalPartitions
 from node.errors import NotFound, Unavailable
 
@@ -119,9 +119,7 @@ class PartitionRouter(Generic[S]):
             await self.partitions.refresh()
         partition = self.partitions.directory.partitions.get(name)
         if partition is None:
-            raise NotFound(
-                f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
-            )
+            raise NotFound(unknown_partition_text(name))
         if name not in self.partitions.staged:
             partition.check_present()
         if not partition.allows(self._region):

@@ -138,6 +138,22 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.access.set_quota": _ANY,
 }
 
+RELAYED_FOR_WORKERS: Final = frozenset(
+    {
+        "admin.close_audit_log",
+        "admin.partition_health",
+        "packages.release",
+        "partitions.move_inspect",
+        "partitions.move_recover",
+        "partitions.shared_update",
+        "vault.overview",
+    }
+)
+"""The methods that a voter passes on to a partition's leader for a worker (node/cluster/partitions/calls.py).
+
+The leader sees the voter as the sender, so their handlers must depend on neither the sender's ID nor its role.
+"""
+
 
 def rule_of(what: str) -> str | None:
     """Return the key of the matching row in `MAY_SEND`, or None if no role may send this."""

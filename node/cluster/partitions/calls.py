@@ -17,13 +17,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import ANY_EPOCH, acting_as, current_caller
-from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
 from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
-from node.identity.node_roles import may_send, role_forbidden_error
+from node.identity.node_roles import RELAYED_FOR_WORKERS, role_forbidden_error
 from node.sites import site_of
 from node.telemetry.logs import logged_partition
 
@@ -62,7 +62,7 @@ class PartitionCalls:
         known = self._partitions.directory.partitions.get(partition)
         default = self._partitions.contexts.get(DEFAULT_PARTITION)
         if known is None:
-            raise NotFound(f"there is no partition {partition[:80]!r}")
+            raise NotFound(unknown_partition_text(partition))
         known.check_present()
         relays = [
             peer.id
@@ -124,9 +124,7 @@ class PartitionCalls:
 
         async def relay(sender: str, payload: bytes) -> bytes:
             request, role = wire.decoded(payload, _Relayed), default.calls.role_of(sender)
-            # The leader sees this node as the sender, and could not enforce `Query.allowed_callers`.
-            is_query = request.method.startswith("engine.")
-            if not may_send(role, f"call.{request.method}") or (role == "worker" and is_query):
+            if role == "worker" and request.method not in RELAYED_FOR_WORKERS:
                 raise role_forbidden_error(default.node_id, request.method, role)
             return await self._call_here(request)
 

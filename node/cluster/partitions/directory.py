@@ -84,3 +84,8 @@ class Directory(Struct, frozen=True, array_like=True):
     def placement_of(self, tenant: str) -> TenantPlacement:
         """Return the placement of a tenant. A tenant that was never moved lives in `default`."""
         return self.tenants.get(tenant, UNPLACED)
+
+
+def unknown_partition_text(name: str) -> str:
+    """Return the message for a name that no partition has."""
+    return f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"

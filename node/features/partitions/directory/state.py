@@ -11,6 +11,7 @@ from node.cluster.partitions.directory import (
     Directory,
     Partition,
     TenantPlacement,
+    unknown_partition_text,
 )
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
@@ -59,8 +60,7 @@ def require_partition(state: State, name: str) -> Partition:
     """Return the partition with this name, or raise `Refusal`."""
     found = find_partition(state, name)
     if found is None:
-        text = f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
-        raise Refusal("not_found", text)
+        raise Refusal("not_found", unknown_partition_text(name))
     return found
 
 

@@ -17,7 +17,7 @@ from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.partitions.calls import PartitionCalls
-from node.cluster.partitions.directory import DEFAULT_PARTITION
+from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.rpc.wire import encode
 from node.errors import Conflict, NotFound, ThaiyyalError
 from node.feature_levels import LEVEL_0_23
@@ -163,7 +163,7 @@ async def recover_tenant(call: Call) -> TenantView:
 def _tenant_of(call: Call) -> str:
     call.check_level(LEVEL_0_23, "partitions")
     if not TENANT_NAME.fullmatch(tenant := call.parameters["name"]):
-        raise invalid_value("name", "use at most 63 letters, digits, '.', '_' and '-'")
+        raise invalid_value("name", "a tenant's name has 1 to 63 letters, digits, '.', '_' and '-'")
     return tenant
 
 
@@ -175,9 +175,7 @@ async def _check_target(call: Call, name: str) -> None:
     """Raise `NotFound` or `Conflict` unless the partition can accept a tenant."""
     await call.node.partitions.refresh()
     if name != DEFAULT_PARTITION and name not in call.node.partitions.directory.partitions:
-        raise NotFound(
-            f"there is no partition {name[:80]!r}; `thaiyyal-node cluster partitions list` lists them"
-        )
+        raise NotFound(unknown_partition_text(name))
     try:
         found = await wire.inspect(_calls(call), name, timeout_s=CHECK_S, checks_voters=True)
     except ThaiyyalError as error:
