@@ -230,6 +230,7 @@ class NodeAssembly:
             self.tracer = Tracer(settings.tracing, about)
             lifecycle.push_async_callback(self.tracer.close, TRACE_FLUSH_S)
         if self.voter is not None:
+            self.voter.workers.copies_members = default is not None
             lifecycle.push_async_callback(self.voter.close)
         self.runners: NodeWorker = NodeWorker(
             settings,

@@ -122,6 +122,8 @@ class RemoteWorkers:
             announce_leadership=self._announce_leadership,
             resize=self._resize,
         )
+        self.copies_members = False
+        """Whether the members are copied from the partition `default`, which alone refuses unknown nodes."""
         self.stale_total = 0
         self.lost_total = 0
         self.adopted_sessions_total = 0
@@ -270,6 +272,9 @@ class RemoteWorkers:
         self._spawn(self._admit(remote, report), f"admit {peer}")
 
     def _refuse(self, peer: str, reason: str, *, is_misplaced: bool = False) -> None:
+        membership = self._leader.membership
+        if self.copies_members and peer not in membership.members and peer not in membership.removed:
+            return  # Its row has not arrived yet. It is asked again after `ask_again_s`.
         if self._table.refused.get(peer) != reason:
             self._table.refused[peer] = reason
             log.warning(
