@@ -10,12 +10,15 @@ from node.api.server import Call
 from node.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.vault_manager import KeyMissing, VaultManager
+from node.coordinator.interface.audit import CLUSTER
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.approvals.signed_links.queries import FindLinkTenant
 from node.values.signed_links import verify_link_token
 
 _TIMEOUT_S: Final = 5.0
+_KEY_TIMEOUT_S: Final = 1.0
 _ID_CHARS_MAX: Final = 200
+_INVALID: Final = "this link is invalid or has expired"
 
 
 async def in_partition_of_link(call: Call) -> Call:
@@ -28,6 +31,8 @@ async def in_partition_of_link(call: Call) -> Call:
     if not any(_is_signed(call, each.vault) for each in partitions.contexts.values()):
         who = f"unknown links from {call.caller.address}"
         call.server.rate_limiter.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
+        if await _is_forged(call, default.vault):  # The search would reveal the execution and its region.
+            raise NotFound(_INVALID)
     query = FindLinkTenant(call.parameters["id"][:_ID_CHARS_MAX])
 
     async def find(name: str) -> str | None:
@@ -50,7 +55,17 @@ async def in_partition_of_link(call: Call) -> Call:
         raise Unavailable(
             "the link cannot be checked now, because a partition of the cluster does not respond"
         )
-    raise NotFound("this link is invalid or has expired")
+    raise NotFound(_INVALID)
+
+
+async def _is_forged(call: Call, vault: VaultManager) -> bool:
+    """Return whether the link fails with the current key of `default`. It is False if that key is unavailable."""
+    try:
+        async with asyncio.timeout(_KEY_TIMEOUT_S):
+            await vault.catch_up(CLUSTER)
+        return vault.link_key() is not None and not _is_signed(call, vault)
+    except (ThaiyyalError, TimeoutError):
+        return False
 
 
 def _is_signed(call: Call, vault: VaultManager) -> bool:
