@@ -323,6 +323,8 @@ class _TenantOutput:
     """Iterates over the selected tenants, and labels the output of each if there are several."""
 
     def __init__(self, tenants: tuple[str, ...], *, as_json: bool) -> None:
+        if "" in tenants:  # An unset shell variable must not select the caller's own tenant.
+            raise click.BadParameter("the name is empty", param_hint="--tenant")
         self._tenants: list[str | None] = [*dict.fromkeys(tenants)] or [None]
         self.has_several = len(self._tenants) > 1
         self._as_json = as_json

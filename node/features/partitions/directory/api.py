@@ -52,9 +52,7 @@ async def list_partitions(call: Call) -> Partitions:
 
     The list is also available while `default` has no leader.
     """
-    with contextlib.suppress(
-        Unavailable, TimeoutError
-    ):  # The node's own copy is then the best that there is.
+    with contextlib.suppress(Unavailable, TimeoutError):  # The node's own copy is used instead.
         async with asyncio.timeout(_REFRESH_S):
             await call.node.partitions.refresh()
     listed = sorted(call.node.partitions.directory.partitions.values(), key=lambda each: each.name)
@@ -76,7 +74,8 @@ async def create_partition(call: Call, body: PartitionBody) -> PartitionView:
         raise invalid_value("name", text)
     wanted = Partition(0, body.name, body.home, tuple(sorted(set(body.within))), body.survive)
     created = await call.call_leader(CreatePartitionMutation(wanted))
-    await call.node.partitions.refresh()
+    with contextlib.suppress(Unavailable):  # That error would claim that nothing has changed.
+        await call.node.partitions.refresh()
     return await _view(call, created)
 
 

@@ -81,9 +81,10 @@ def _check_region_survival(
 ) -> None:
     voting = list(filter(wanted.allows, regions_of(member.labels for member in members if can_vote(member))))
     if len(voting) < _REGIONS_MIN or len(leading) < 2:
+        found = f"There are such nodes in {', '.join(voting)}" if voting else "No such node has a region"
         raise Conflict(
             "--survive region needs live nodes with the voter role in three regions, and only one of those "
-            f"regions may have just a witness. Such nodes are in {', '.join(voting) or 'no region'}. Add nodes "
+            f"regions may have just a witness. {found}. Add nodes "
             "(thaiyyal-node start --join … --region NAME), or use --survive node"
         )
     if default_voters == 1:
