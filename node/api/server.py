@@ -45,7 +45,7 @@ from node.api.consistency import (
 )
 from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
-from node.api.partition_routing import PartitionRouter, tenant_in_path
+from node.api.partition_routing import Destination, PartitionRouter, tenant_in_path
 from node.api.requests.bodies import Body, check_depth, reader_of
 from node.api.requests.body_receiver import BodyReceiver
 from node.api.requests.consistency import STRONG_ONLY
@@ -116,6 +116,10 @@ class Call:
     def home(self) -> ApiServer:
         """The server of the partition that has the rules, grants and audit log of the caller's tenant."""
         return self.server.routing.home_of(self.caller.tenant)
+
+    async def locate(self, caller: Caller) -> Destination:
+        """Return the servers that authorize and handle this call. See `PartitionRouter.locate`."""
+        return await self.server.routing.locate(self.route, self.parameters, self.request.headers, caller)
 
     async def in_partition(self, name: str, epoch: int = ANY_EPOCH) -> Call:
         """Continue the call in a partition, and return it. Raises `OutsideRegion`, `Unavailable` or `Conflict`.
@@ -463,7 +467,7 @@ class ApiServer:
                 await routing.gate.wait(tenant, has_body=request.body_exists)
             while True:
                 try:
-                    if routing.partitions.directory.partitions or routing.partitions.directory.tenants:
+                    if routing.is_partitioned or route.scope == "partition":
                         authorizer, handler, caller = await routing.locate(
                             route, parameters, request.headers, identified
                         )
@@ -478,16 +482,14 @@ class ApiServer:
                     caller = await authorizer.guard.authorize(caller, route, parameters)
                     trace = trace or self._begin_trace(request, route)
                     if visit is not None:
-                        visit.freshness = (
-                            None  # reads for authorization do not affect the response's freshness
-                        )
+                        visit.freshness = None  # Reads for authorization do not count.
                     call = Call(request, route, parameters, authorizer, caller, credentials)
                     is_plain = authorizer is handler and route.scope == "tenant"
                     reply = await (route.handler(call) if is_plain else handler._handle(call))
                     break
                 except WrongPartition as error:
                     pursuit = pursuit or Pursuit(authorizer, identified.tenant)
-                    if (named := parameters.get("tenant", identified.tenant)) != identified.tenant:
+                    if (named := tenant_in_path(route, parameters)) and named != identified.tenant:
                         await routing.locator.look_up(named)
                     await pursuit.wait(error)
             if visit is not None:
@@ -608,7 +610,7 @@ class ApiServer:
         """Execute a captured call. See `CallReplayer.repeat`."""
 
         async def execute() -> AnyReply:
-            call.server, handler, routed = await self.routing.locate(call.route, call.parameters, {}, caller)
+            call.server, handler, routed = await call.locate(caller)
             set_caller(routed)
             call.caller = await call.server.guard.authorize(routed, call.route, call.parameters)
             reply = await handler._handle(call)
@@ -633,7 +635,7 @@ class ApiServer:
         with acting_as(caller), suppress(NotFound, ApiError):
             call = self._replayed_call(captured, caller)
             if call.route.before is not None:
-                handler = (await self.routing.locate(call.route, call.parameters, {}, caller)).handler
+                handler = (await call.locate(caller)).handler
                 return await call.route.before(await call.in_partition(handler.node.partition.name))
         return None
 

@@ -71,9 +71,9 @@ class SyncCluster(BlockingCalls):
         """Make the node at the client's first address drain, leave the cluster and exit. Return its id."""
         return self._wait(self._calls.leave())
 
-    def transfer_leadership(self, to: str | None = None) -> str:
-        """Transfer leadership to another voter, and return the id of the new leader."""
-        return self._wait(self._calls.transfer_leadership(to))
+    def transfer_leadership(self, to: str | None = None, *, partition: str | None = None) -> str:
+        """Transfer the leadership of `default` or `partition` to another voter, and return the new leader's id."""
+        return self._wait(self._calls.transfer_leadership(to, partition=partition))
 
     def remove(self, node: str, *, force: bool = False) -> None:
         """Remove a node permanently. Without `force`, a live node that is not drained fails with `conflict`."""

@@ -212,9 +212,9 @@ class ClusterCalls:
         response = await self._connection.call("POST", "/v1/cluster/leave", repeatable=False, fail_over=False)
         return str(response["leaving"])
 
-    async def transfer_leadership(self, to: str | None = None) -> str:
-        """Transfer leadership to another voter, and return the id of the new leader."""
-        body = {} if to is None else {"to": to}
+    async def transfer_leadership(self, to: str | None = None, *, partition: str | None = None) -> str:
+        """Transfer the leadership of `default` or `partition` to another voter, and return the new leader's id."""
+        body = {name: value for name, value in (("to", to), ("partition", partition)) if value is not None}
         response = await self._connection.call("POST", "/v1/cluster/leadership", body=body, repeatable=False)
         return str(response["leader_id"])
 

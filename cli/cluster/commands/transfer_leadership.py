@@ -1,8 +1,9 @@
 """Transfer leadership to NODE, or to the most up-to-date voter.
 
 \b
-Example:
+Examples:
   thaiyyal-node cluster transfer-leadership hostB:7411
+  thaiyyal-node cluster transfer-leadership --partition eu
 """
 
 from __future__ import annotations
@@ -19,11 +20,14 @@ PARENT = "cluster"
 
 @click.command()
 @click.argument("name", metavar="[NODE]", required=False)
+@click.option("--partition", metavar="NAME", help="Change the leader of this partition instead of `default`.")
 @change_request_options
 @node_option
 @json_option
-def command(name: str | None, addresses: list[str], as_json: bool) -> None:
-    leader = call_node(addresses, lambda client: client.cluster.transfer_leadership(name))
+def command(name: str | None, partition: str | None, addresses: list[str], as_json: bool) -> None:
+    leader = call_node(
+        addresses, lambda client: client.cluster.transfer_leadership(name, partition=partition)
+    )
     if as_json:
         print_json({"leader_id": leader})
     else:

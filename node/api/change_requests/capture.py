@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 CAPTURED_BYTES_MAX: Final = 1024 * 1024
 """The largest body of a change request. Every voter holds it in memory."""
-_CAPTURED_HEADERS: Final = re.compile("idempotency-key$|ce-", re.IGNORECASE)
+_CAPTURED_HEADERS: Final = re.compile("idempotency-key$|x-thaiyyal-partition$|ce-", re.IGNORECASE)
 """The headers that are stored with a call. A CloudEvent may have everything except its data in headers."""
 
 

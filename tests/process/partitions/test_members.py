@@ -42,7 +42,10 @@ def test_leadership_is_transferred_in_the_named_partition(cluster):
     before = {name: partition_view(first, name)["leader_id"] for name in ("default", "p")}
     assert before["default"] != before["p"]
     assert eventually(lambda: request(first, "POST", "/v1/cluster/leadership", {}, partition="p")[0] == 200)
-    assert partition_view(first, "p")["term"] > 1
+    term = partition_view(first, "p")["term"]
+    assert term > 1
+    assert eventually(lambda: request(first, "POST", "/v1/cluster/leadership", {"partition": "p"})[0] == 200)
+    assert partition_view(first, "p")["term"] > term
     assert partition_view(first, "default")["leader_id"] == before["default"]
 
 

@@ -114,7 +114,7 @@ class ChangeRequestService(BackgroundService):
             shown = stored_call._replace(body=await _shown_body(call, stored_call.body), headers=headers)
         fingerprint = shown.fingerprint()
         body, fingerprint, encrypted_body, keys = await protect_call(call, shown, fingerprint)
-        handler = (await call.server.routing.locate(route, call.parameters, {}, call.caller)).handler
+        handler = (await call.locate(call.caller)).handler
         remote_version = await _row_version(call, handler) if handler is not call.server else None
         view = await self._call_leader(
             SubmitChangeRequest(

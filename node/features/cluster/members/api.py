@@ -68,6 +68,7 @@ class LeadershipBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/cluster/leadership`. Without `to`, the most suitable other voter is chosen."""
 
     to: Annotated[str, Meta(min_length=1, max_length=node_name_chars_max)] | None = None
+    partition: Annotated[str | None, Doc("The partition whose leader changes, instead of `default`.")] = None
 
 
 class TokenBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -212,6 +213,8 @@ async def leave(call: Call) -> Leaving:
 )
 async def leadership(call: Call, body: LeadershipBody) -> Leadership:
     """Transfer leadership to another voter."""
+    if body.partition is not None:
+        call = await call.in_partition(body.partition)
     with _not_found_hint(_MEMBERS_LIST):
         return await call.node.admin.transfer_leadership(body.to)
 

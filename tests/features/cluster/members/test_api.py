@@ -128,6 +128,11 @@ async def test_leadership_moves_to_the_named_voter_or_to_any_other(leader: Serve
     assert (status, answer["code"]) == (409, "conflict")
 
 
+async def test_leadership_stays_if_the_header_names_an_unknown_partition(leader: Served) -> None:
+    async with leader.http.post("/v1/cluster/leadership", headers={"X-Thaiyyal-Partition": "eu"}) as response:
+        assert response.status == 404
+
+
 async def test_a_tokens_text_is_shown_once(served: Served) -> None:
     status, made = await call(
         served, "POST", "/v1/cluster/tokens", {"role": "worker", "ttl_s": 60, "uses": 3, "note": "rack 4"}

@@ -342,6 +342,14 @@ async def test_leadership_is_handed_over(leader: Served, command: Command) -> No
     assert (status, err) == (4, transcribed("w4aa", "(conflict)"))
 
 
+async def test_leadership_stays_if_the_named_partition_does_not_exist(
+    leader: Served, command: Command
+) -> None:
+    status, _, err = await command("transfer-leadership", "--partition", "eu", "--node", leader.address)
+    assert (status, "there is no partition 'eu'" in err) == (4, True)
+    assert members_of(leader)["n1"].vote == "leader"
+
+
 async def test_remove_requires_confirmation(
     leader: Served, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
