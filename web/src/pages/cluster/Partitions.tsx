@@ -29,7 +29,8 @@ export function Partitions({ regions }: { regions: string[] }) {
     partitionsQuery.reload()
     tenantsQuery.reload()
   }
-  usePolling(reload, 2000, hasSeveral)
+  usePolling(partitionsQuery.reload, 2000, hasSeveral)
+  usePolling(tenantsQuery.reload, 2000, hasSeveral)
   const isAdmin = usePermission("cluster:admin")
   const [dialog, setDialog] = useState<OpenDialog>()
   const close = () => {
