@@ -34,8 +34,8 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @contextmanager
-def visiting(browser: Any, served: NodeProcess, link: str) -> Iterator[Page]:
-    """Yield a logged-in page, and check afterwards that no script or request failed."""
+def visiting(browser: Any, served: NodeProcess, link: str, *, expected_status: int = 0) -> Iterator[Page]:
+    """Yield a logged-in page, and check afterwards that no script or request failed unexpectedly."""
     found: list[str] = []
     context = browser.new_context(base_url=served.address, viewport=WIDE, timezone_id="Pacific/Honolulu")
     context.set_default_timeout(WAIT_MS)
@@ -47,7 +47,7 @@ def visiting(browser: Any, served: NodeProcess, link: str) -> Iterator[Page]:
     page.evaluate(axe.Axe().axe_script)
     yield page
     context.close()
-    assert not found
+    assert not [text for text in found if f"a status of {expected_status} " not in text]
 
 
 @pytest.fixture(scope="module")

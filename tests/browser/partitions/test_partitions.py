@@ -26,7 +26,7 @@ def cluster(browser, tmp_path_factory):
 
 def test_a_partition_is_created_used_and_deleted(browser, cluster):
     node = cluster.nodes["eu"]
-    with visiting(browser, node, login(node.address)) as page:
+    with visiting(browser, node, login(node.address), expected_status=400) as page:
         page.goto("/#/cluster")
         section, dialog = page.get_by_role("region", name="Partitions"), page.get_by_role("dialog")
         section.get_by_role("button", name="Create partition…").click()
@@ -60,7 +60,7 @@ def test_the_console_goes_to_the_region_of_the_tenant(browser, cluster):
     here, there = cluster.nodes["eu"], cluster.nodes["us"]
     create_partition(there, "us", voters=1, within=["us-east"])
     move_tenant(here, "shop-us", "us")
-    with visiting(browser, here, login(here.address)) as page:
+    with visiting(browser, here, login(here.address), expected_status=421) as page:
         page.goto("/#/login?tenant=shop-us")
         page.reload()
         expect(page.get_by_text("This tenant is served in another region")).to_be_visible()
