@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext
+from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import InternalCommand, Refusal, Rows, Table
 from node.feature_levels import LEVEL_0_23
 
@@ -84,6 +84,22 @@ class ImportCommand(InternalCommand, frozen=True):
         result = self.write(at) or b""
         imports[ticket.tenant] = replace(row, applied=ticket.sequence, result=result)
         return result
+
+
+class PurgeCommand(InternalCommand, frozen=True):
+    """A command that deletes data of a tenant that this partition has released or refused."""
+
+    feature_level = LEVEL_0_23
+    is_part_of_move = True
+    tenant: str
+    epoch: int
+
+    def is_due(self, state: State) -> bool:
+        """Return whether the tenant still awaits its purge with this epoch. Otherwise the command must do nothing."""
+        home = state.tenant_homes.get(self.tenant)
+        if home is None or home.is_purged:
+            return False
+        return home.epoch == self.epoch and home.phase in ("released", "refused")
 
 
 class ImportSender(Protocol):
@@ -163,6 +179,6 @@ class MovePart:
         """Delete the tenant's data from this leader's partition, in bounded steps.
 
         It runs at the source after the release, and at the target after a refusal. It starts again after an error or a
-        change of leader. Its commands must have no effect unless the tenant still awaits its purge with this epoch.
+        change of leader. Its commands are subclasses of `PurgeCommand`.
         """
         raise NotImplementedError

@@ -7,11 +7,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.state import ApplyContext
 from node.coordinator.interface.stores import MOVED_HISTORY, HistoryPage, MovedHistory, RecordingsPage
-from node.coordinator.interface.tables import InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_23
-from node.features.partitions.moves.parts import ImportCommand
+from node.coordinator.interface.tables import Refusal
+from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
 from node.values.references import PayloadManifest, split_hashes
 
 _RESERVED_MAX: Final = 1 << 32
@@ -76,20 +75,7 @@ class ImportPayloads(ImportCommand, frozen=True, tag=572):
         _drop_payloads(at, tenant, self.dropped)
 
 
-class _Purge(InternalCommand, frozen=True):
-    feature_level = LEVEL_0_23
-    is_part_of_move = True
-    tenant: str
-    epoch: int
-
-    def is_due(self, state: State) -> bool:
-        """Return whether the tenant still awaits its purge."""
-        home = state.tenant_homes.get(self.tenant)
-        is_gone = home is not None and home.phase in ("released", "refused") and not home.is_purged
-        return is_gone and home is not None and home.epoch == self.epoch
-
-
-class PurgePayloads(_Purge, frozen=True, tag=573):
+class PurgePayloads(PurgeCommand, frozen=True, tag=573):
     """Delete payloads of a tenant that has left. Each replica then deletes their files."""
 
     hashes: list[bytes]
@@ -99,7 +85,7 @@ class PurgePayloads(_Purge, frozen=True, tag=573):
             _drop_payloads(at, self.tenant, self.hashes)
 
 
-class PurgeFiles(_Purge, frozen=True, tag=574):
+class PurgeFiles(PurgeCommand, frozen=True, tag=574):
     """Have every replica delete the history and the other files of a tenant that has left, and scrub its disk."""
 
     def apply(self, at: ApplyContext) -> None:

@@ -15,9 +15,8 @@ from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.executions import timers_of
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import Execution, State, decode_control
-from node.coordinator.interface.tables import Arrival, InternalCommand, Refusal, RowMover, encode
-from node.feature_levels import LEVEL_0_23
-from node.features.partitions.moves.parts import ImportCommand
+from node.coordinator.interface.tables import Arrival, Refusal, RowMover, encode
+from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
 from node.features.partitions.tenant_state.movers import movers_of
 
 _Write = tuple[RowMover[Any, Any], Any, Any]
@@ -88,21 +87,14 @@ class ImportDefinitions(ImportCommand, frozen=True, tag=551):
                 )
 
 
-class PurgeRows(InternalCommand, frozen=True, tag=552):
+class PurgeRows(PurgeCommand, frozen=True, tag=552):
     """Delete rows of a tenant that this partition has released or refused, given their keys by table."""
 
-    feature_level = LEVEL_0_23
-    is_part_of_move = True
-    tenant: str
-    epoch: int
     keys: dict[str, list[Any]]
 
     def apply(self, t: Transition) -> None:
-        home = t.state.tenant_homes.get(self.tenant)
-        if home is None or home.epoch != self.epoch or home.phase not in ("released", "refused"):
-            raise Refusal(
-                "conflict", f"the tenant {self.tenant} does not await its deletion from this partition"
-            )
+        if not self.is_due(t.state):
+            raise Refusal("conflict", f"the tenant {self.tenant} does not await its deletion here")
         tables = {name: TableChanges([], keys) for name, keys in self.keys.items()}
         _store(t, _decode_writes(t.state, self.tenant, tables))
 
