@@ -23,7 +23,6 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.state import State, StoredDefinition
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema
@@ -207,8 +206,6 @@ def assert_changes_tracked(state: State) -> Iterator[None]:
 
 
 def _written(table: Table[Any], rows: Rows[Any, Any]) -> dict[Any, object]:
-    if table is PAYLOADS:  # references are recounted on load
-        return {key: table.pack(msgspec.structs.replace(row, references=0)) for key, row in rows.items()}
     return {key: row if isinstance(row, StoredDefinition) else table.pack(row) for key, row in rows.items()}
 
 

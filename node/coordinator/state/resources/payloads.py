@@ -21,10 +21,11 @@ from itertools import islice
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.tables import Rows, Table
+from node.coordinator.state.tables import Columns, Rows, Table
 from node.values.references import (
     HASH_BYTES,
     REFERENCE_MARKER,
@@ -311,6 +312,12 @@ class PayloadTable:
         return PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant)
 
 
-PAYLOADS: Final = Table(
+class _PayloadRowTable(Table[Rows[bytes, PayloadRow]]):
+    def pack(self, row: PayloadRow) -> Columns:
+        """Omit `references`, which changes without a flush. Otherwise replicas would store different counts."""
+        return super().pack(replace(row, references=0))
+
+
+PAYLOADS: Final = _PayloadRowTable(
     "payloads", "hash BLOB, row BLOB", Rows[bytes, PayloadRow], home="tenant", at="payloads.rows"
 )
