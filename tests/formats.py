@@ -472,6 +472,7 @@ ELSEWHERE: Final = {
     "node.coordinator.state.commands.Command",  # Base classes of commands.
     "node.coordinator.state.commands.InternalCommand",
     "node.features.partitions.moves.parts.ImportCommand",
+    "node.features.partitions.moves.parts.PurgeCommand",
     "node.features.templates.state._CatalogueCommand",
     "node.features.audit.streams.state._StreamSetting",
     "node.features.partitions.moves.state.MoveCommand",
