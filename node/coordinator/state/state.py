@@ -6,7 +6,7 @@ verified by `check_invariants`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from sys import intern
 from typing import Any, Final
 
@@ -22,7 +22,7 @@ from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
 from node.coordinator.state.cluster.tenant_homes import TenantHomes
 from node.coordinator.state.cost.node_time import NodeTime
-from node.coordinator.state.cost.usage import UsageTable
+from node.coordinator.state.cost.usage import UsageKey, UsageRow, UsageTable
 from node.coordinator.state.executions.deadletters import DeadLetters
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
 from node.coordinator.state.executions.idempotency_table import IdempotencyKeys
@@ -308,6 +308,11 @@ class State(TableOwner):
         """Return the number of live executions that a trigger has started."""
         row = table, tenant, name
         return len(self.awake_runs_of(*row)) + self.executions.sleeping.by_trigger[row]
+
+    def own_usage(self) -> Mapping[UsageKey, UsageRow]:
+        """Return the usage rows, without the copies that a move has made of another partition's rows."""
+        copied, rows = self.tenant_homes.counted_elsewhere(), self.usage.rows
+        return {key: row for key, row in rows.items() if key[1] not in copied} if copied else rows
 
     def why_no_child_fits(self) -> str:
         """Return why the limit `executions_max` allows no further child, or "" if it does.

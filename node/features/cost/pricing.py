@@ -153,7 +153,7 @@ def price_usage(
 
 def _price_state(state: State, now: float, days: range) -> Iterator[Bill]:
     nodes = state.node_time.totals_at(state.membership.members.values(), now)
-    return price_usage(price_list_of(state).prices, state.usage.rows, nodes, days)
+    return price_usage(price_list_of(state).prices, state.own_usage(), nodes, days)
 
 
 class _Pool:

@@ -80,6 +80,10 @@ class TenantHomes(Rows[str, TenantHome]):
         """Return whether this partition serves the tenant."""
         return tenant not in self.unserved
 
+    def counted_elsewhere(self) -> set[str]:
+        """Return the tenants whose rows here are copies. The source of a move counts a tenant until the release."""
+        return {tenant for tenant in self.fenced if self[tenant].phase != "closed"} | self.unconfirmed
+
     def has_incoming(self) -> bool:
         """Return whether a tenant is being copied to this partition."""
         return any(self[tenant].phase == "incoming" for tenant in self.fenced)

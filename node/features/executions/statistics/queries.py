@@ -105,7 +105,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
     limit: int = 100
 
     async def execute(self, leader: Coordinator) -> UsageReport:
-        rows, sees = leader.state.usage.rows, leader.authorizer.cross_tenant_visibility_filter()
+        rows, sees = leader.state.own_usage(), leader.authorizer.cross_tenant_visibility_filter()
         visible = {key: row for key, row in rows.items() if sees(*key[1:])} if sees is not None else rows
         return build_usage_report(visible, self, leader.cluster_clock.now())
 
