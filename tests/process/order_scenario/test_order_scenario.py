@@ -4,7 +4,7 @@ import json
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -14,7 +14,7 @@ from tests.process.order_scenario.workflows import FEE, SHIPPING
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import run_cli
 from tests.support.nodes.partitions import create_partition
-from tests.support.rigs.classified_data import node_options
+from tests.support.rigs.classified_data import flow, node_options, step
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal import ApiError
@@ -89,6 +89,9 @@ def move_there_and_back_while_orders_are_in_flight(shop):
     shop.order("paying", 70)
     eventually(lambda: "paying" in shop.charged())
 
+    admin.register_workflow(flow(step("wait", "wait_signal", name="go")), workflow_id="stocktaking")
+    delayed = admin.start(workflow_id="stocktaking", start_at=datetime.now(UTC) + timedelta(days=1)).id
+
     source = admin.tenants.get(shop.tenant).partition
     with ThreadPoolExecutor(1) as pool:
         moves = pool.submit(lambda: [shop.change_partition() for _ in range(2)])
@@ -101,6 +104,17 @@ def move_there_and_back_while_orders_are_in_flight(shop):
             eventually(condition, timeout_s=120)
 
         take_orders_until(lambda: moves.done() or admin.tenants.get(shop.tenant).partition != source)
+        # The source still has the tenant's data, and the reports for all tenants must not count it twice.
+        assert (
+            admin.cost.report()["total"]["meters"] == admin.cost.report(tenant=shop.tenant)["total"]["meters"]
+        )
+        totals = [
+            shop.nodes()[0].request("GET", f"/v1/usage{query}")["total"] for query in ("", "?tenant=shop")
+        ]
+        assert totals[0]["attempts"] == totals[1]["attempts"]
+        blockers = shop.nodes()[0].request("GET", "/v1/blockers")["blockers"]
+        assert [each["waiting"] for each in blockers if each["code"] == "delayed_start"] == [1]
+        admin.cancel(delayed)
         shop.payments.answer_waiting()  # The source relays the result of the payment that it is still running.
         take_orders_until(moves.done)
         moves.result()

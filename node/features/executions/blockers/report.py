@@ -53,6 +53,7 @@ class BlockerReport:
         leader.authorizer.visibility_filter()  # Raises an error if the caller's login is too old.
         caller = current_caller()
         self._only_tenant = None if caller is None or caller.everywhere else caller.tenant
+        self._elsewhere = leader.state.tenant_homes.counted_elsewhere()
         self._sees_workflow = leader.authorizer.cross_tenant_visibility_filter()
         self.sees_cluster = leader.authorizer.may(Permission.CLUSTER, CLUSTER)
         self.is_incomplete = False  # Some waiting steps were not examined.
@@ -62,7 +63,7 @@ class BlockerReport:
 
     def sees(self, tenant: str, workflow: str | None = None) -> bool:
         """Return whether the caller may see the tenant, and the workflow if one is given."""
-        if self._only_tenant not in (None, tenant):
+        if self._only_tenant not in (None, tenant) or tenant in self._elsewhere:
             return False
         return workflow is None or self._sees_workflow is None or self._sees_workflow(tenant, workflow)
 
