@@ -91,6 +91,7 @@ class ChangeRequestService(BackgroundService):
     def open(self, api: CallReplayer) -> None:
         """Attach the API server that executes approved calls."""
         self._api = api
+        self._call_leader = api.node.call_leader  # This one follows a tenant that moves during a call.
 
     # ---- incoming calls ------------------------------------------------------------------------------------
 
