@@ -117,7 +117,7 @@ class Call:
         """The server of the partition that has the rules, grants and audit log of the caller's tenant."""
         return self.server.routing.home_of(self.caller.tenant)
 
-    async def locate(self, caller: Caller) -> Destination:
+    async def locate(self, caller: Caller) -> Destination[ApiServer]:
         """Return the servers that authorize and handle this call. See `PartitionRouter.locate`."""
         return await self.server.routing.locate(self.route, self.parameters, self.request.headers, caller)
 

@@ -7,6 +7,8 @@ import msgspec
 import pytest
 
 from node.analytics_query import DataGap, TenantScope
+from node.cluster.partitions.directory import DEFAULT
+from node.cluster.partitions.local import LocalPartitions
 from node.features.analytics import query_executor, query_router
 from node.features.analytics.analytics_queries import ListAnalyticsWorkflows
 from node.features.analytics.ingestion_manager import IngestionManager
@@ -67,6 +69,8 @@ def cluster(folder, **voters):
             watch=SimpleNamespace(leader_id="leader" if given.has_leader else None, is_standby=lambda: False),
             voters=lambda: voters,
             full_voters=lambda: voters,
+            partition=DEFAULT,
+            partitions=LocalPartitions(),
         )
         tables = nodes[name] = AnalyticsQueryRouter(node)
         untaken = SimpleNamespace(executions=0, since=given.untaken)
@@ -77,6 +81,7 @@ def cluster(folder, **voters):
                 gap=None, unwritten=0, analytics_backlog=untaken, all_ended_in_memory=list
             ),
             cluster_clock=SimpleNamespace(now=lambda: NOW),
+            commands=SimpleNamespace(check_query=lambda scope: None),
         )
         upkeep = IngestionManager.__new__(IngestionManager)
         vars(upkeep).update(

@@ -12,6 +12,8 @@ import pytest
 from cryptography import x509
 
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.partitions.directory import DEFAULT
+from node.cluster.partitions.local import LocalPartitions
 from node.cluster.workload_identity_settings import NameSettings
 from node.errors import Conflict, Forbidden, Overloaded, RequestInvalid
 from node.features.access.workload_identity.background import WorkloadIdentityService
@@ -54,6 +56,7 @@ async def leading(directory, level=7):
             access_broker=access_broker,
             calls=MemoryCalls(links, "n1"), voters=lambda: frozenset({"n1"}), names=NameSettings(),
             full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NO_SITE,
+            partition=DEFAULT, partitions=LocalPartitions(),
             api_url=lambda: "http://n1", level=lambda: rig.engine.state.level, report_audit_event=audit_events.append,
         )  # fmt: skip
         part = asyncio.create_task(WorkloadIdentityService.of(node).run())
