@@ -46,7 +46,7 @@ from tests.waiting import eventually
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_EXECUTED = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
 NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill", "installIntegration", "installTemplateCode"}
-NOT_EXECUTED |= {"moveTenant", "abandonMove", "recoverTenant"}
+NOT_EXECUTED |= {"createPartition", "deletePartition", "moveTenant", "abandonMove", "recoverTenant"}
 """Mutations that need a multi-node cluster or a package index, or would shut down this cluster."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
 """Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""

@@ -204,7 +204,7 @@ GIVE_NONE = """
 tryMigration startMigration listMigrations getMigration stopMigration
 getHealthz getReadyz getStatus getSbom listStepTypes getOpenApi getWorkflowSchema getMetrics whoAmI getCa
 createSession renewSession endSession
-listTenants getTenant moveTenant abandonMove recoverTenant
+listPartitions createPartition deletePartition listTenants getTenant moveTenant abandonMove recoverTenant
 createApiToken recoverAccess listApiTokens revokeApiToken listQuotas setQuota listAudit exportAudit exportHistory
 confirmApiToken confirmGrant putFailureHandler deleteFailureHandler
 validateWorkflow getRoot getConsoleFile followChanges listDrafts getDraft putDraft discardDraft listClasses putClass
