@@ -10,7 +10,15 @@ from urllib.parse import quote
 import pytest
 
 from tests.features.triggers.test_webhook_resource import JSON, workflow
-from tests.features.triggers.test_webhooks import TENANT, Response, admin_json, admin_request, result, send
+from tests.features.triggers.test_webhooks import (
+    IS_SOAK,
+    TENANT,
+    Response,
+    admin_json,
+    admin_request,
+    result,
+    send,
+)
 from tests.features.triggers.test_webhooks import cluster as cluster
 from tests.features.triggers.test_webhooks import collector as collector
 from tests.support.nodes.cluster_process import Cluster
@@ -60,8 +68,9 @@ def test_a_key_names_its_holder_then_the_next_one_and_then_the_latest_to_end(clu
     assert admin_json(cluster, "POST", f"{path(flow)}/terminate")["id"] == first
     assert admin_json(cluster, "POST", f"{path(flow)}/terminate")["id"] == second
     assert admin_json(cluster, "GET", path(flow))["id"] == second
-    stores = cluster.leader().peer._running.node.voter.coordinator.stores
-    eventually(lambda: stores.ended_in_memory(second) is None)
+    if not IS_SOAK:  # Only a node inside the test process shows when the execution has left its memory.
+        stores = cluster.leader().peer._running.node.voter.coordinator.stores
+        eventually(lambda: stores.ended_in_memory(second) is None)
     assert admin_json(cluster, "GET", path(flow))["id"] == second
     listed = admin_json(cluster, "GET", f"/v1/executions?workflow={flow}&business_key={quote(KEY)}")
     assert [(each["id"], each["tags"]) for each in listed["executions"]] == [
