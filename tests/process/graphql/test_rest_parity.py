@@ -109,7 +109,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        failureHandler tenants
+        failureHandler partitions tenants
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
@@ -597,8 +597,10 @@ def check_pages(kind: Any, page: Callable[[str, int, str | None], Json], items: 
         assert not checked(whole, cursor, at)["pageInfo"]["hasNextPage"]
 
 
+# `tenants` is empty on a node with one partition. The tests of partitions check its pages.
 @pytest.mark.parametrize(
-    "name", [name for name, each in fields_of("Query").items() if is_connection(each.type)]
+    "name",
+    [name for name, each in fields_of("Query").items() if is_connection(each.type) and name != "tenants"],
 )
 def test_a_list_resumes_after_each_cursor_with_exactly_the_remaining_items(
     world: PopulatedNode, name: str

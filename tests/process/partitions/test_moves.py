@@ -135,6 +135,23 @@ def test_a_tenant_moves_there_and_back_under_load_and_no_request_fails(cluster):
     assert {"moveTenant", "recordMove"} <= audited(cluster, "default", "shop")
 
 
+def test_the_graphql_list_of_tenants_resumes_after_each_cursor(cluster):
+    node, names = cluster.nodes["w0"], ["page-a", "page-b", "page-c"]
+    query = "query ($after: String) { tenants(first: 2, after: $after) { edges { cursor node { tenant } } } }"
+
+    def page(after):
+        _, body = request(node, "POST", "/v1/graphql", {"query": query, "variables": {"after": after}})
+        return body["data"]["tenants"]["edges"]
+
+    for name in names:
+        move_tenant(node, name, "eu")
+    first = page(None)
+    pages = [first, *(page(edge["cursor"]) for edge in first)]
+    for name in names:
+        move_tenant(node, name, "default")
+    assert [[edge["node"]["tenant"] for edge in each] for each in pages] == [names[:2], names[1:], names[2:]]
+
+
 def test_a_running_move_excludes_other_changes_and_can_be_abandoned(cluster):
     node, load = cluster.nodes["w0"], Load(cluster, "store")
     assert request(node, "POST", "/v1/tenants/store/move", {"to": "nowhere"})[0] == 404
