@@ -85,7 +85,9 @@ async def test_every_peer_call_has_an_authorization_rule(
         assert peer._running is not None
         rules = {method: rule_of(f"call.{method}") for method in peer._running.node.links.calls.methods()}
         assert [method for method, rule in rules.items() if rule is None] == []
-        assert set(rules.values()) == {what for what in MAY_SEND if what.startswith("call.")}
+        unused = {what for what in MAY_SEND if what.startswith("call.")} - set(rules.values())
+        # Only partitions other than `default` serve these two.
+        assert unused == {"call.partitions.shared_row", "call.partitions.shared_update"}
     finally:
         await peer.stop()
 
