@@ -8,7 +8,6 @@ import uuid
 from collections.abc import Iterator
 from typing import Final
 
-# The group prefix is reserved for sharding (docs/concepts/scaling.md).
 # Only executions of triggers use a group other than 0.
 GROUP = "00"
 _RANDOM_BATCH_SIZE: Final = 256

@@ -48,9 +48,7 @@ async def query_partitions(call: Call, query: Query[A], *, tenant: str | None = 
         names = [own if tenant == call.caller.tenant else directory.placement_of(tenant).partition]
     if names == [own]:
         return PartitionResults({own: await call.call_leader(query)}, {})
-    default = call.node.partitions.contexts.get(DEFAULT_PARTITION)
-    if default is None:
-        raise Unavailable("this node is still starting")
+    default = call.node.partitions.default_context()
     found: dict[str, A] = {}
     problems: dict[str, str] = {}
 

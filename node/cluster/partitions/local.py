@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from node.cluster.partitions.directory import Directory, Partition
+from node.cluster.partitions.directory import DEFAULT_PARTITION, Directory, Partition
+from node.errors import Unavailable
 
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
@@ -46,6 +47,12 @@ class LocalPartitions:
         """Whether a leader has confirmed the copy since the node started. The service that fetches it clears this."""
         self.changed = asyncio.Event()
         """Set, and then replaced, when the directory or the set of running partitions changes."""
+
+    def default_context(self) -> NodeContext:
+        """Return the components of `default`. Raises `Unavailable`, because the API starts before all of them have."""
+        if DEFAULT_PARTITION not in self.contexts:
+            raise Unavailable("this node is still starting")
+        return self.contexts[DEFAULT_PARTITION]
 
     def update(self, directory: Directory) -> None:
         """Replace the copy with one from the leader."""

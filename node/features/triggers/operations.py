@@ -16,7 +16,6 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
 from node.api.server import Call
 from node.authorization.permissions import Permission, permits
-from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import ScheduleBody, definition_of
@@ -81,7 +80,7 @@ def hook_url(call: Call, name: str, token: str) -> str:
     node = call.node
     base = next(iter(node.settings.public_urls), "").rstrip("/")
     if node.partition.within:  # The user may be connected to a node in another region.
-        base = node.partitions.contexts[DEFAULT_PARTITION].api_url()
+        base = node.partitions.default_context().api_url()
     return f"{base}/v1/hooks/{call.caller.tenant}/{name}/{token}"
 
 

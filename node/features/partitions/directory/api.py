@@ -123,7 +123,5 @@ async def _close_audit_log(call: Call, name: str, *, force: bool) -> str:
 
 async def _view(call: Call, partition: Partition) -> PartitionView:
     partitions = call.node.partitions
-    if DEFAULT_PARTITION not in partitions.contexts:
-        raise Unavailable("this node is still starting")
-    health = await fetch_health(partitions.contexts[DEFAULT_PARTITION], partition)
+    health = await fetch_health(partitions.default_context(), partition)
     return view_of(partition, health, partitions.directory)

@@ -168,7 +168,7 @@ def _tenant_of(call: Call) -> str:
 
 
 def _calls(call: Call) -> PartitionCalls:
-    return call.node.partitions.contexts[DEFAULT_PARTITION].partition_calls
+    return call.node.partitions.default_context().partition_calls
 
 
 async def _check_target(call: Call, name: str) -> None:
