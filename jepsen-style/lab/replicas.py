@@ -12,6 +12,13 @@ from typing import Final
 LEFT_OUT: Final = frozenset({"meta", "sqlite_sequence", "members"})
 """Tables that may differ: store progress, and membership, because nodes that stop later see the others go down."""
 
+QUERIES: Final = {
+    "sleeping": "SELECT number, s.id, g.row, created_at, due, wall_due, recording, tags, s.row "
+    "FROM sleeping s LEFT JOIN sleeping_groups g ON g.id = sleep_group",
+    "sleeping_groups": "SELECT executions, held, row FROM sleeping_groups",
+}
+"""Each replica numbers its groups of sleeping executions itself, so these queries compare the groups by content."""
+
 WRITTEN_S: Final = 15.0
 
 
@@ -25,7 +32,7 @@ def digests(database: Path) -> dict[str, str]:
         found = {}
         for name in sorted(set(names) - LEFT_OUT):
             digest = sha256()
-            for row in sorted(map(repr, connection.execute(f'SELECT * FROM "{name}"'))):
+            for row in sorted(map(repr, connection.execute(QUERIES.get(name, f'SELECT * FROM "{name}"')))):
                 digest.update(row.encode())
             found[name] = digest.hexdigest()[:16]
         return found
