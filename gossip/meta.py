@@ -36,7 +36,8 @@ _decoder = msgspec.msgpack.Decoder(NodeMeta)
 
 def encode_meta(meta: NodeMeta) -> bytes:
     """Encode the metadata. Raises `MetaTooLarge` if it exceeds `META_BYTES_MAX`."""
-    encoded = _encoder.encode(meta)
+    # An empty `public_url` is left out, so that labels that fit in version 0.22 still fit.
+    encoded = _encoder.encode(meta if meta.public_url else msgspec.structs.astuple(meta)[:-1])
     if len(encoded) > META_BYTES_MAX:
         raise MetaTooLarge(
             f"roles, queues and labels use {len(encoded)} bytes, but the limit is {META_BYTES_MAX}; use fewer "
