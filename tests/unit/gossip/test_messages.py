@@ -167,8 +167,9 @@ def test_metadata_below_at_and_above_the_bound() -> None:
 
 
 def test_metadata_of_a_newer_version_is_read_and_nonsense_is_refused() -> None:
-    newer = msgspec.msgpack.decode(encode_meta(NodeMeta(version="9")))
-    assert decode_meta(encode([*newer, "new field"])) == NodeMeta(version="9")
+    meta = NodeMeta(version="9", public_url="https://example.org")
+    newer = msgspec.msgpack.decode(encode_meta(meta))
+    assert decode_meta(encode([*newer, "new field"])) == meta
     for nonsense in (b"\xc1", b"\xa1\xff", encode({"slots": 1}), encode(["v", [], -1])):
         with pytest.raises(MalformedGossipMessage):
             decode_meta(nonsense)
