@@ -55,7 +55,7 @@ def repeated_writes() -> None:
     """Disable deduplication of key-value writes, so that a repeated request takes effect twice."""
     from node.features.kv.state import KvOperationLog
 
-    _patch(KvOperationLog, "revision_of", lambda self, operation: None)
+    _patch(KvOperationLog, "find", lambda self, operation: None)
 
 
 def stale_reads() -> None:
