@@ -55,7 +55,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """With THAIYYAL_TEST_PARTITION, run only the tests whose tenant it places in a second partition."""
+    """Run only the tests whose tenant is in a second partition, if THAIYYAL_TEST_PARTITION is set."""
     if os.environ.get("THAIYYAL_TEST_PARTITION"):
         items[:] = [
             item

@@ -35,7 +35,7 @@ MESSAGE_CHARS_MAX: Final = 1000
 """The maximum message length of a recent failure. The error that ends the execution is not truncated."""
 _SERIES_START: Final = 10**9
 _SERIES_COUNT: Final = 1000
-"""From `_SERIES_START` on, a number's last three digits are those of the partition's number.
+"""A number of at least `_SERIES_START` ends with the last three digits of its partition's number.
 
 Only `default` assigns lower numbers.
 """
