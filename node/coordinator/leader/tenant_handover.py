@@ -105,10 +105,13 @@ class TenantHandover:
             await asyncio.sleep(_DRAIN_POLL_S)
 
     def running_attempts(self, tenant: str) -> list[AttemptKey]:
-        """Pause the tenant, and return its attempts that may have started. Propose its closing without awaiting."""
+        """Pause the tenant, and return its attempts that may have started. Propose its closing without awaiting.
+
+        Attempts that wait to be requeued count too. Otherwise the tenant could return before their wait has ended.
+        """
         self.pause(tenant)
         keys = {*self._scheduler.assignments.running_keys(), *self._proposer.pending_results()}
-        keys.update(self._recovery.takeover or ())
+        keys.update(self._recovery.takeover or (), self._reports.requeues, self._dispatcher.aside)
         executions = self._replica.state.executions.awake
         return sorted(key for key in keys if (x := executions.get(key[0])) and x.tenant == tenant)
 
@@ -133,10 +136,9 @@ class TenantHandover:
         self._paused.discard(tenant)
         self._update_filter()
         for worker in self._scheduler.workers.values():  # Their grants will be refused.
-            for key in [
-                key for key, each in worker.reserved.items() if each.ready.execution.tenant == tenant
-            ]:
-                self._scheduler.withdraw(key)
+            for each in list(worker.reserved.values()):
+                if each.ready.execution.tenant == tenant:
+                    self._withholds(each.ready)
         in_transit, takeover = self._recovery.attempts_in_transit(), self._recovery.takeover or ()
         for key in state.handed.by_tenant.get(tenant, ()):  # Some may have come back since they were listed.
             if not (self._scheduler.assignments.is_running(key) or key in in_transit or key in takeover):

@@ -226,7 +226,7 @@ class ReportHandler:
         ):
             # The state did not request this cancellation. This leader or the previous one did, because the attempt
             # missed a heartbeat or had no owner.
-            if self._scheduler.knows(key):
+            if self._scheduler.knows(key) or self._runs_at_source(key):
                 return None  # It is queued or runs elsewhere.
             if not silent and not self._requires_heartbeats(key):
                 reason = "the step was stopped while the coordinator changed"
@@ -320,6 +320,11 @@ class ReportHandler:
         if attempt is None or attempt.is_cancelled:
             return False
         return attempt.number == key[3] and attempt.stage == Stage.ACTIVE
+
+    def _runs_at_source(self, key: AttemptKey) -> bool:
+        """Return whether the attempt's tenant has arrived, and the partition that it left still runs the attempt."""
+        state = self._replica.state
+        return state.handed.has(key) and state.tenant_homes.serves(state.executions[key[0]].tenant)
 
     def _requires_heartbeats(self, key: AttemptKey) -> bool:
         program = self._replica.state.definitions[self._replica.state.executions[key[0]].plan].program
