@@ -24,7 +24,9 @@ def test_resources_are_shown_changed_and_checked(editor: Page) -> None:
     expect(field(page, "Memory")).to_have_accessible_description(re.compile("unknown unit 'gigs'"))
     field(page, "CPU cores").fill("0.25")
     field(page, "Value of gpu").fill("2")
-    with page.expect_request(lambda sent: '"128MiB"' in (sent.post_data or "")) as checked:
+    with page.expect_request(
+        lambda sent: sent.url.endswith(":validate") and '"128MiB"' in sent.post_data
+    ) as checked:
         field(page, "Memory").fill("128MiB")
     [step] = checked.value.post_data_json["workflow"]["nodes"]
     assert step["policy"] == {"resources": {"cpu": 0.25, "memory": "128MiB", "gpu": 2}}

@@ -43,6 +43,7 @@ def test_each_conflict_rule(client):
     queued = order(client, on_conflict="queue")
     assert (queued.status, queued.business_key) == ("queued", "1")
     order(client, on_conflict="replace")
+    eventually(lambda: client.get(holder.id).status != "cancelling", what="the end of the holder's task")
     listed = [(each.status, each.business_key, each.tags) for each in client.list().executions]
     assert listed[1:] == [("cancelled", "1", {})] * 2
 
