@@ -228,6 +228,5 @@ def test_the_suites_name_only_tests_sources_and_programs_that_exist(known):
         for pattern in suite.watches:
             assert any(ROOT.glob(pattern)), (suite.name, pattern)
         for file, _, test in (each.partition("::") for each in suite.repeats):
-            assert (f"def {test.partition('[')[0]}(" if test else "") in (
-                ROOT / "tests" / file
-            ).read_text(), test
+            path = ROOT / "tests" / file
+            assert f"def {test.partition('[')[0]}(" in path.read_text() if test else path.exists(), file
