@@ -1,8 +1,8 @@
 """Compares the CPU time of one leader with that of three partitions that share the same total load.
 
-    python -m benchmarks.scaling                   nine nodes, three for each partition (five minutes)
+    python -m benchmarks.scaling                   nine nodes, three for each partition (eight minutes)
     python -m benchmarks.scaling --nodes 3         three nodes, each of which leads one partition and follows two
-    python -m benchmarks.scaling --batch 50 --rate 3000
+    python -m benchmarks.scaling --loads 1000x10   1,000 executions per second, ten in each request
 
 Topology: one cluster on loopback has the partitions p0, p1 and p2, with three voters and one tenant each. `default` is
 idle. With nine nodes, each partition is confined to its own three nodes by `--within`, so a leader's process does
@@ -16,9 +16,9 @@ including its API and threads, without its child processes. *All processes* are 
 such as runners and analytics ingesters. The load client is not counted. Ingesters lag by up to 10 s, so part of their
 work falls into the next round. Use long rounds.
 
-Each figure includes the idle CPU time of the processes, which matters at low rates. Nodes combine the requests that
-arrive together, so the cost of an execution falls as a partition's rate rises. The result therefore depends on `--rate`
-and `--batch`.
+Each figure includes the idle CPU time of the processes, which matters at low rates. A leader combines the commands that
+arrive together into one log entry, so the cost of an execution falls as a partition's rate rises. The result therefore
+depends on the load, and the table shows how many log entries each execution needed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ import json
 from collections.abc import Sequence
 from statistics import median
 from time import perf_counter
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import uvloop
 
@@ -48,11 +48,18 @@ _WORKLOAD: Final = one_task(2)
 
 
 class Target(NamedTuple):
-    """The node that leads one partition, and the request for that partition's tenant."""
+    """A partition, whose tenant has the same name, and the node that leads it."""
 
+    name: str
     pid: int
     port: int
-    request: bytes
+
+
+class Load(NamedTuple):
+    """The total number of executions per second, and the number of executions in each request."""
+
+    rate: int
+    batch: int
 
 
 class Cost(NamedTuple):
@@ -61,9 +68,10 @@ class Cost(NamedTuple):
     leader: float  # the busiest one
     nodes: float
     processes: float
+    log_entries: float  # a count, not a time
 
 
-async def prepare(cluster: Node, batch: int) -> list[Target]:
+async def prepare(cluster: Node) -> list[Target]:
     """Create the partitions and their tenants, and put their leaders on different nodes."""
     ports = (cluster.port, *cluster.others)
     nodes = [await call(port, get("/v1/status")) | {"port": port} for port in ports]
@@ -77,31 +85,45 @@ async def prepare(cluster: Node, batch: int) -> list[Target]:
         await call(port, post(f"/v1/tenants/{name}/move", json.dumps({"to": name}).encode()))
         await poll(port, get(f"/v1/tenants/{name}"), lambda tenant: tenant["partition"] != "default")
         await call(port, with_header(post("/v1/workflows", registration(_WORKLOAD)), "Tenant", name))
-        if batch == 1:
-            request = post("/v1/executions", start_body(_WORKLOAD, wait_s=30))
-        else:
-            request = post("/v1/executions:batch", batch_body(_WORKLOAD, batch, wait_s=30))
-        request = with_credentials("127.0.0.1", port, with_header(request, "Tenant", name))
-        targets.append(Target(node["pid"], port, request))
+        targets.append(Target(name, node["pid"], port))
     await restore_leaders(targets)
     return targets
+
+
+def start_request(target: Target, batch: int) -> bytes:
+    """Return a request that starts executions in the target's tenant, and waits for their results."""
+    if batch == 1:
+        request = post("/v1/executions", start_body(_WORKLOAD, wait_s=30))
+    else:
+        request = post("/v1/executions:batch", batch_body(_WORKLOAD, batch, wait_s=30))
+    return with_credentials("127.0.0.1", target.port, with_header(request, "Tenant", target.name))
+
+
+async def status_of(target: Target) -> Any:
+    """Return the node's status in the target's partition."""
+    return await call(target.port, with_header(get("/v1/status"), "Partition", target.name))
+
+
+async def log_entries(targets: Sequence[Target]) -> int:
+    """Return the total number of entries that the partitions have committed."""
+    return sum([(await status_of(target))["raft"]["commit_index"] for target in targets])
 
 
 async def restore_leaders(targets: Sequence[Target]) -> bool:
     """Move each leadership to its target node, and return whether any was elsewhere."""
     has_moved = False
-    for name, target in zip(NAMES, targets, strict=True):
-        status = await call(target.port, with_header(get("/v1/status"), "Partition", name))
+    for target in targets:
+        status = await status_of(target)
         if status["raft"]["role"] != "leader":
             has_moved = True
             transfer = post("/v1/cluster/leadership", json.dumps({"to": status["node_id"]}).encode())
-            await call(target.port, with_header(transfer, "Partition", name))
+            await call(target.port, with_header(transfer, "Partition", target.name))
     return has_moved
 
 
-async def send_at_rate(targets: Sequence[Target], *, rate: float, batch: int, seconds: float) -> int:
+async def send_at_rate(targets: Sequence[Target], load: Load, seconds: float) -> int:
     """Send evenly spaced requests to the targets in turn, and return the number of completed executions."""
-    loop = asyncio.get_running_loop()
+    loop, (rate, batch) = asyncio.get_running_loop(), load
     idle: list[asyncio.Queue[Connection]] = [asyncio.Queue() for _ in targets]
     wrong: list[bytes] = []
 
@@ -119,10 +141,11 @@ async def send_at_rate(targets: Sequence[Target], *, rate: float, batch: int, se
     for target, queue in zip(targets, idle, strict=True):
         await connect(target.port, queue)
     requests, started = int(rate * seconds / batch), perf_counter()
-    for number, (target, queue) in zip(range(requests), itertools.cycle(zip(targets, idle, strict=True))):
+    turns = zip((start_request(target, batch) for target in targets), idle, strict=True)
+    for number, (request, queue) in zip(range(requests), itertools.cycle(turns)):
         if (early_s := started + number * batch / rate - perf_counter()) > 0:
             await asyncio.sleep(early_s)
-        (await queue.get()).send(target.request)
+        (await queue.get()).send(request)
     for queue in idle:
         for _ in range(CONNECTIONS):
             (await queue.get()).close()
@@ -130,38 +153,58 @@ async def send_at_rate(targets: Sequence[Target], *, rate: float, batch: int, se
         raise UnexpectedResponse(wrong[0].decode(errors="replace"))
     if perf_counter() - started > 1.1 * seconds + 1:
         print(
-            f"The cluster reached only {requests * batch / (perf_counter() - started):,.0f}/s. Lower --rate."
+            f"The cluster reached only {requests * batch / (perf_counter() - started):,.0f}/s. Use a lower rate."
         )
     return requests * batch
 
 
-async def cost_of(cluster: Node, targets: Sequence[Target], chosen: argparse.Namespace) -> Cost:
+async def cost_of(cluster: Node, targets: Sequence[Target], load: Load, seconds: float) -> Cost:
     """Measure one round."""
+    entries_before = await log_entries(targets)
     groups = {str(pid): [pid] for pid in cluster.pids}
     nodes, tree, started = CpuMeter(groups), TreeMeter({"all": cluster.pids}), perf_counter()
-    executions = await send_at_rate(targets, rate=chosen.rate, batch=chosen.batch, seconds=chosen.seconds)
+    executions = await send_at_rate(targets, load, seconds)
     seconds = perf_counter() - started
     percent, to_us = nodes.figures(seconds)["cpu_percent"], seconds / 100 / executions * 1e6
     leader = max(percent[str(target.pid)] for target in targets)
-    return Cost(leader * to_us, sum(percent.values()) * to_us, tree.cpu_percent()["all"] * to_us)
+    processes = tree.cpu_percent()["all"]
+    entries = (await log_entries(targets) - entries_before) / executions
+    return Cost(leader * to_us, sum(percent.values()) * to_us, processes * to_us, entries)
 
 
-async def measure(chosen: argparse.Namespace) -> tuple[Cost, Cost]:
+async def compare(
+    cluster: Node, targets: Sequence[Target], load: Load, chosen: argparse.Namespace
+) -> tuple[Cost, Cost]:
     """Return the cost with one loaded partition, and with three."""
-    regions = NAMES * 3 if chosen.nodes == 9 else ()
+    one, three = [], []
+    for _ in range(chosen.rounds):
+        one.append(await cost_of(cluster, targets[:1], load, chosen.seconds))
+        three.append(await cost_of(cluster, targets, load, chosen.seconds))
+        if await restore_leaders(targets):
+            print("A leader changed during this round, which distorts it. Use an idle machine.")
+    return Cost(*map(median, zip(*one, strict=True))), Cost(*map(median, zip(*three, strict=True)))
+
+
+async def measure(chosen: argparse.Namespace) -> None:
+    """Start the cluster, and print the results for each load."""
+    facts, regions = machine(), NAMES * 3 if chosen.nodes == 9 else ()
     async with running_nodes(
         nodes=chosen.nodes, voters=3, regions=regions, data_parent=None, slots="1"
     ) as cluster:
-        targets = await prepare(cluster, chosen.batch)
-        await send_at_rate(targets, rate=chosen.rate, batch=chosen.batch, seconds=chosen.warm_up)
+        targets = await prepare(cluster)
+        await send_at_rate(targets, chosen.loads[0], chosen.warm_up)
         await restore_leaders(targets)
-        one, three = [], []
-        for _ in range(chosen.rounds):
-            one.append(await cost_of(cluster, targets[:1], chosen))
-            three.append(await cost_of(cluster, targets, chosen))
-            if await restore_leaders(targets):
-                print("A leader changed during this round, which distorts it. Use an idle machine.")
-    return Cost(*map(median, zip(*one, strict=True))), Cost(*map(median, zip(*three, strict=True)))
+        for load in chosen.loads:
+            one, three = await compare(cluster, targets, load, chosen)
+            ratios = Cost(*(after / before for before, after in zip(one, three, strict=True)))
+            rows = [("one partition", one), ("three partitions", three), ("ratio", ratios)]
+            print_table(
+                f"CPU µs for each execution, at {load.rate}/s in batches of {load.batch}, on {chosen.nodes} nodes",
+                [*((name, cost._asdict()) for name, cost in rows), ("machine", facts)],
+            )
+            if chosen.nodes == 9:
+                projected = [(f"partitions: {size}", project(three, size)) for size in (1, 3, 8, 32)]
+                print_table("projection, not measured", projected)
 
 
 def project(three: Cost, partitions: int) -> dict[str, int]:
@@ -178,25 +221,18 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--nodes", type=int, choices=[3, 9], default=9)
-    parser.add_argument("--rate", type=float, default=600.0, help="executions per second, in total")
-    parser.add_argument("--batch", type=int, default=1, help="executions in one request")
+    parser.add_argument(
+        "--loads",
+        nargs="+",
+        type=lambda text: Load(*map(int, text.split("x"))),
+        default=[Load(150, 1), Load(600, 1), Load(3000, 50)],
+        metavar="RATExBATCH",
+        help="executions per second in total, and executions in one request",
+    )
     parser.add_argument("--seconds", type=float, default=20.0, help="of one round")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--warm-up", type=float, default=75.0, help="seconds; the ingesters start after 60")
-    chosen = parser.parse_args()
-    facts = machine()
-    one, three = uvloop.run(measure(chosen))
-    ratios = Cost(*(after / before for before, after in zip(one, three, strict=True)))
-    rows = [("one partition", one), ("three partitions", three), ("ratio", ratios)]
-    print_table(
-        f"CPU µs for each execution, at {chosen.rate:g}/s in batches of {chosen.batch}, on {chosen.nodes} nodes",
-        [*((name, cost._asdict()) for name, cost in rows), ("machine", facts)],
-    )
-    if chosen.nodes == 9:
-        sizes = (1, 3, 8, 32)
-        print_table(
-            "projection, not measured", [(f"partitions: {size}", project(three, size)) for size in sizes]
-        )
+    uvloop.run(measure(parser.parse_args()))
 
 
 if __name__ == "__main__":
