@@ -134,6 +134,8 @@ def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
     arguments.faults = faults_of(parser, arguments.faults, layout)
     if not 0 <= arguments.workers <= workers_max:
         parser.error(f"--workers: 0 to {workers_max}")
+    if arguments.time is None:  # A move between regions takes long, and many faults make it start again.
+        arguments.time = 180.0 if arguments.partitions > 1 and arguments.delays else 60.0
     if not 0 < arguments.time < math.inf:
         parser.error("--time: more than 0 seconds")
     known = list(workloads_for(layout))
@@ -160,7 +162,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--workloads", default="all", metavar="NAMES|all")
     parser.add_argument("--faults", default="all", metavar="NAMES|all|none")
-    parser.add_argument("--time", type=float, default=60.0, metavar="SECONDS")
+    parser.add_argument(
+        "--time", type=float, metavar="SECONDS", help="default: 60, or 180 with --partitions and --delays"
+    )
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 30))
     parser.add_argument("--out", type=Path, help="a directory for what the run leaves; default: a new one")
     parser.add_argument(

@@ -36,7 +36,11 @@ CLOCK_JUMP_S: Final = 0.05
 """The target's cluster time may gain this much on the source's during an attempt, because clocks drift."""
 SMALL_REMAINDER: Final = 200
 """The tenant is closed as soon as no more than this many items have changed during a round of copying."""
+SHRINKS_TO: Final = 0.75
+"""Another round follows only if the last one has reduced the remainder to less than this share."""
 rounds_max: Final = 20
+REQUEST_BYTES: Final = 2 * 1024 * 1024
+"""The size from which the commands that wait for a request are sent."""
 
 _TRANSIENT: Final = (Unavailable, NotLeader, OutcomeUnknown, Overloaded)
 
@@ -101,6 +105,8 @@ class MoveAttempt:
         self._env = env
         self.tenant, self.epoch, self.target = tenant, epoch, target
         self._sent = 0
+        self._waiting: list[Command] = []  # numbered, but not sent yet
+        self._waiting_bytes = 0
         self._is_closed = False
         self.copied_bytes = 0
         self.remaining_items: int | None = None
@@ -121,7 +127,7 @@ class MoveAttempt:
         finally:
             for part in parts:
                 part.close()
-        await self._commit(
+        await self._flush(
             c.OpenTenant(self.tenant, self.epoch, self._sent, handed_keys(env.state, self.tenant))
         )
         self.has_opened = True
@@ -150,12 +156,13 @@ class MoveAttempt:
             await self._env.sleep(RETRY_S * 4)
 
     async def _copy(self, parts: list[MovePart]) -> None:
-        """Copy in rounds, until the remainder is small or no longer shrinks."""
+        """Copy in rounds, until the remainder is small or hardly shrinks any more."""
         for _ in range(rounds_max):
             before, remaining = self.remaining_items, sum([await part.copy() for part in parts])
             self.remaining_items = remaining
-            if remaining <= SMALL_REMAINDER or (before is not None and remaining >= before):
-                return
+            if remaining <= SMALL_REMAINDER or (before is not None and remaining >= before * SHRINKS_TO):
+                break
+        await self._flush()
 
     async def _check_target(self, offset_s: float) -> None:
         """Check just before the pause that the target responds, and that its time has not jumped in a restart."""
@@ -174,9 +181,18 @@ class MoveAttempt:
             replace(command, ticket=ImportTicket(self.tenant, self.epoch, sequence))
             for sequence, command in enumerate(commands, first)
         ]
-        result = await self._commit(*numbered) if numbered else b""
-        self.copied_bytes += len(encode(numbered))
-        return result
+        size = len(encode(numbered))
+        self._waiting += numbered
+        self._waiting_bytes += size
+        self.copied_bytes += size
+        if self._waiting_bytes < REQUEST_BYTES and all(command.can_wait for command in commands):
+            return b""
+        return await self._flush()
+
+    async def _flush(self, *last: Command) -> bytes:
+        """Commit the waiting commands and these in one request."""
+        commands, self._waiting, self._waiting_bytes = [*self._waiting, *last], [], 0
+        return await self._commit(*commands) if commands else b""
 
     async def _commit(self, *commands: Command) -> bytes:
         deadline = self._env.now() + PATIENCE_S

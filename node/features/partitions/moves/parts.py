@@ -64,6 +64,11 @@ class ImportCommand(InternalCommand, frozen=True):
     is_part_of_move = True
     ticket: ImportTicket
 
+    @property
+    def can_wait(self) -> bool:
+        """Whether the command has no result, and may be sent together with later ones. That saves round trips."""
+        return False
+
     def write(self, at: Any) -> bytes | None:
         """Store the data, and optionally return a small result. A `Refusal` abandons the move, with its message."""
         raise NotImplementedError
@@ -106,10 +111,10 @@ class ImportSender(Protocol):
     """Commits commands in the target's log."""
 
     async def __call__(self, *commands: ImportCommand) -> bytes:
-        """Commit the commands in order, in one round trip, and return the result of the last one.
+        """Commit the commands in order, and return the result of the last one, unless it `can_wait`.
 
-        Together they must stay under 1 MB, unless there is only one. The call retries while the target changes its
-        leader. If it raises, the attempt is over, so let the error propagate.
+        The call retries while the target changes its leader. If it raises, the attempt is over, so let the error
+        propagate.
         """
         ...
 

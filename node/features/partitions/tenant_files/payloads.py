@@ -24,7 +24,7 @@ from node.features.partitions.moves.wire import COMMIT
 from node.features.partitions.tenant_files.state import ImportPayloads, MovedPayload, PurgePayloads
 
 _ROWS_PER_COMMAND: Final = 250  # The row of the largest payload has about 2 KB.
-_TRANSFERS_MAX: Final = 4
+_TRANSFERS_MAX: Final = 12
 _CALL_TIMEOUT_S: Final = 30.0
 
 

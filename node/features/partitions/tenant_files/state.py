@@ -37,6 +37,10 @@ class ImportHistory(ImportCommand, frozen=True, tag=571):
     executions: HistoryPage
     recordings: RecordingsPage
 
+    @property
+    def can_wait(self) -> bool:
+        return True
+
     def write(self, at: ApplyContext) -> None:
         rows, tenant, page = MOVED_HISTORY.of(at.state), self.ticket.tenant, self.executions
         numbers = [row.number for row in page.rows] + [head.number for head in self.recordings.heads]
@@ -63,6 +67,10 @@ class ImportPayloads(ImportCommand, frozen=True, tag=572):
 
     payloads: list[MovedPayload]
     dropped: list[bytes]
+
+    @property
+    def can_wait(self) -> bool:
+        return all(each.stored for each in self.payloads)  # Chunks are accepted only after their row.
 
     def write(self, at: ApplyContext) -> None:
         table, tenant = at.state.payloads, self.ticket.tenant

@@ -50,6 +50,7 @@ class _Batch:
     def __init__(self) -> None:
         self.tables: dict[str, TableChanges] = {}
         self.count = 0
+        self.plans: set[bytes] = set()
         self.unmapped: list[int] = []  # execution numbers that the target must assign first
 
 
@@ -64,6 +65,7 @@ class RowsPart(MovePart):
         self._conversion = Conversion(move.clock_offset_s, self._target_number)
         self._changes = ChangedRows(self._state, move.tenant)
         self._has_scanned = False
+        self._sent_plans: set[bytes] = set()
 
     def close(self) -> None:
         self._changes.close()
@@ -110,6 +112,7 @@ class RowsPart(MovePart):
             self._changes.record_sent(keys[done : done + batch.count])
             is_last = done + batch.count == len(keys)
             command = ImportRows(self.move.ticket, batch.tables, completion if is_last else None)
+            await self._send_definitions(sorted(batch.plans - self._sent_plans))
             if missing := await self.move.send(command):
                 await self._send_missing(msgspec.msgpack.decode(missing, type=MissingData))
                 # If the rows were read again, those of a busy tenant would refer to even newer payloads.
@@ -136,6 +139,7 @@ class RowsPart(MovePart):
             else:
                 columns = mover.encode(key, mover.convert(row, self._conversion))
                 changes.put.append(columns)
+                batch.plans.update(mover.plans_of(row))
                 size += len(encode(columns))
             batch.count += 1
             if size >= COMMAND_BYTES:
@@ -146,16 +150,20 @@ class RowsPart(MovePart):
         return self._numbers[number] if number in self._numbers else self._numbers.floor(number)
 
     async def _send_missing(self, missing: MissingData) -> None:
+        await self._send_definitions(missing.plans)
+        if missing.lacks_payloads:
+            await moving_payloads(self.move).send_new()
+
+    async def _send_definitions(self, plans: list[bytes]) -> None:
         move, definitions, size = self.move, list[tuple[bytes, bytes, bytes]](), 0
-        for position, plan in enumerate(missing.plans, 1):
+        self._sent_plans.update(plans)
+        for position, plan in enumerate(plans, 1):
             if (definition := self._state.definitions.get(plan)) is not None:
                 definitions.append((plan, definition.payload, encode(definition.plan)))
                 size += sum(map(len, definitions[-1]))
-            if size >= COMMAND_BYTES or position == len(missing.plans):
+            if size >= COMMAND_BYTES or position == len(plans):
                 await move.send(ImportDefinitions(move.ticket, definitions))
                 definitions, size = [], 0
-        if missing.lacks_payloads:
-            await moving_payloads(move).send_new()
 
     @classmethod
     async def purge(cls, node: NodeContext, leader: Coordinator, tenant: str, epoch: int) -> None:

@@ -75,6 +75,10 @@ class ImportDefinitions(ImportCommand, frozen=True, tag=551):
 
     definitions: list[tuple[bytes, bytes, bytes]]
 
+    @property
+    def can_wait(self) -> bool:
+        return True
+
     def write(self, t: Transition) -> None:
         for plan, payload, control in self.definitions:
             c.PutDefinition(plan, payload, control).apply(t)
