@@ -21,6 +21,7 @@ from node.features.partitions.moves.environment import NodeEnvironment, propose
 from node.language import codec
 from node.worker.messages import AttemptLoss, TaskHeartbeat, TaskOutcome
 from node.worker.task_protocol import CancelAttempts, Outcomes, TaskHeartbeats, Tasks
+from tests.features.triggers.message_triggers.rig import world
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, encode, stay_running, virtual
 from tests.unit.coordinator.plans import chain, done, failed, retrying, stopped, waits
 
@@ -39,7 +40,11 @@ class Partition(NodeEnvironment):
             background={},
         )
         super().__init__(node, cluster.coordinator)
-        self.cluster, self.pool, self.other = cluster, cluster.workers["w1"].pool, self
+        self.cluster, self.other = cluster, self
+
+    @property
+    def pool(self):
+        return self.cluster.workers["w1"].pool
 
     async def commit_in(self, partition, commands):
         return [await propose(self.other.cluster.coordinator, each) for each in commands][-1]
@@ -50,14 +55,16 @@ class Partition(NodeEnvironment):
     async def query(self, partition, query, *, timeout_s):
         return await query.execute(self.other.cluster.coordinator)
 
-    async def send_tenant(self, epoch):
+    async def send_tenant(self, epoch, tenant="shop"):
         """Move the tenant to the other partition, and wait until it has been deleted here."""
         source, target = self.partition, self.other.partition
-        self.directory.tenants["shop"] = TenantPlacement(source, epoch - 1, source, target, epoch)
-        driver = MoveDriver(self, "shop")
+        self.directory.tenants[tenant] = TenantPlacement(source, epoch - 1, source, target, epoch)
+        driver, relay = MoveDriver(self, tenant), OutcomeRelay(self.cluster.coordinator, self, None)
+        relaying = asyncio.create_task(relay.run())
         while await driver.advance():
             pass
-        assert self.state.tenant_homes["shop"].is_purged
+        relaying.cancel()
+        assert self.state.tenant_homes[tenant].is_purged
 
     async def running(self):
         """Wait until the worker has a task, and return its key."""
@@ -66,22 +73,26 @@ class Partition(NodeEnvironment):
         return key
 
 
+def connect(*clusters):
+    directory = Directory({}, {})
+    home, away = (
+        Partition(name, each, directory) for name, each in zip(("home", "away"), clusters, strict=True)
+    )
+    home.other, away.other = away, home
+    return home, away
+
+
 @contextlib.asynccontextmanager
 async def partitions(path):
     async with contextlib.AsyncExitStack() as stack:
-        both, directory = [], Directory({}, {})
+        clusters = []
         for name in ("home", "away"):
             made = cluster_of(path / name, {"write": WRITE}, workers=("w1",), behave=stay_running)
-            cluster = await stack.enter_async_context(made)
+            clusters.append(cluster := await stack.enter_async_context(made))
             await dispatch_only_to(cluster, "w1")
             await cluster.coordinator.cluster.raise_level()
-            both.append(Partition(name, cluster, directory))
-            stack.callback(
-                asyncio.create_task(OutcomeRelay(cluster.coordinator, both[-1], None).run()).cancel
-            )
-        both[0].other, both[1].other = both[1], both[0]
-        yield both
-        assert [each.cluster.term for each in both] == [1, 1]
+        yield connect(*clusters)
+        assert [each.term for each in clusters] == [1, 1]
 
 
 def report(partition, key, *ends):
@@ -150,3 +161,34 @@ async def test_a_returned_write_runs_once_even_if_an_old_copy_of_it_is_reported(
         away.pool.finish(key, done(WRITE, 0))
         await returning
         assert (await home.cluster.ended(id)).status == "completed"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["positions", "ids", "neither"])
+@virtual
+async def test_each_message_of_a_trigger_starts_one_execution(tmp_path, kind):
+    """Requests of the consumers are lost, repeated, and delayed for longer than a round trip of the tenant."""
+    async with world(tmp_path / "a") as first, world(tmp_path / "b") as second:
+        both, brokers = connect(first.cluster, second.cluster), first.servers
+        second.servers = brokers
+        second.restart("v1")
+        for name in ("work", "told"):
+            await second.cluster.coordinator.workflows.delete(name)
+        when = {"begin": "earliest", "prefetch": 8}
+        await first.put("topic" if kind == "positions" else "queue", when, concurrency={"max": 50})
+        first.trouble = second.trouble = 0.2
+
+        async def publish():
+            for number in range(300):
+                brokers.append(number)
+                brokers.publish(number, with_ids=kind == "ids")
+                await asyncio.sleep(0.05)
+
+        publishing, epoch = asyncio.create_task(publish()), 0
+        while not publishing.done():
+            await asyncio.sleep(first.rng.choice([0.0, 0.1, 1.5]))
+            await both[epoch % 2].send_tenant(epoch := epoch + 1, "default")
+        first.trouble = second.trouble = 0.0
+        started = await first.started(40.0), await second.started(0.0)
+        assert all(started)
+        assert sorted(started[0] + started[1]) == list(range(300))
