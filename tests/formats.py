@@ -425,6 +425,8 @@ FAMILIES: Final[dict[str, Family]] = {
             move_wire.MoveRequest,
             move_wire.Inspection,
             moved_history.MovedHistory,
+            moved_history.UnusedNumbers,
+            moved_history.OldCopy,
             MissingData,
             audit_moves.SentAuditBlock,
             steplogs.MovedStepLogs,

@@ -219,7 +219,23 @@ class ClusterControl:
             wall=self._coordinator.clock.wall(),
             has_keys=self._coordinator.has_keys,
             value_awaited_s=self._coordinator.payloads_awaited_s() or msgspec.UNSET,
+            purged_below=msgspec.UNSET
+            if status and not status.last_index
+            else self._coordinator.purged_below,
         )
+
+    def purged_below(self) -> int:
+        """Return the lowest `Coordinator.purged_below` of all members that may have a replica. Call on the leader."""
+        assert self._coordinator is not None
+        lowest = self._coordinator.purged_below
+        for member in self._coordinator.cluster.members():
+            if member.role == "voter" and member.id != self._node_id:
+                _, last = self._facts_registry.last(member.id)
+                if last is not None and last.purged_below is not msgspec.UNSET:
+                    lowest = min(lowest, last.purged_below)
+                elif self._facts_registry.get(member.id) is None:
+                    return 0
+        return lowest
 
     def _voters(self) -> Mapping[str, str]:
         return self._log.status().voters if self._log is not None else {}

@@ -55,6 +55,7 @@ class MembershipStore(Protocol):
 
     clock: Clock
     cluster: ClusterAdmin
+    purged_below: int
 
     @property
     def is_leading(self) -> bool: ...

@@ -99,6 +99,8 @@ class Coordinator:
         """Returns how long this node has known of a payload that it still lacks, if some voters are distant."""
         self.segments_complete: Callable[[], bool] = _nothing_missing
         """Returns whether this node has all unarchived audit log segments that it is meant to retain."""
+        self.purged_below = 0
+        """This node's disk has no data of the tenants whose `MovedHistory.purged_up_to` is below this number."""
         self.on_traced_end: Callable[[Execution], None] | None = None
         """Called on the leader when a traced execution ends."""
         self.signer: Callable[[], ChainSigner] | None = None

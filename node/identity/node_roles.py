@@ -81,6 +81,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.partitions.move_recover": _ANY,
     "call.partitions.shared": _VOTER,
     # the files of a tenant that moves to another partition
+    "call.partitions.erased_tenants": _VOTER,
     "call.payloads.spread": _VOTER,
     "call.logs.receive": _VOTER,
     "call.logs.restore": _VOTER,

@@ -20,8 +20,9 @@ The rules, in order of priority:
   It can be promoted after being ready for `stable_s`, doubled for each recent setback. Fewer than three voters tolerate
   no failure, so `first_stable_s` is then enough for a learner without setbacks.
 - Rule 6: A live member that has keys for classified data on its disk stays a learner even if no voter is needed.
-  Otherwise it would never learn that the keys were erased. Clearing its log is unsafe, because a lagging voter may
-  still count on its vote.
+  Otherwise it would never learn that the keys were erased. So does a member whose replica may have a tenant that has
+  left the partition, until it has erased that tenant. Clearing its log is unsafe, because a lagging voter may still
+  count on its vote.
 
 A feature can replace `decide` through a `VoterPolicy`.
 """
@@ -42,7 +43,7 @@ PROMOTIONS_REFUSED_MAX: Final = 5
 """After Raft rejects this many promotions of a learner, it does not count as ready for a minute."""
 
 _SLOTS_FOR_REPLACEMENTS: Final = 2
-"""The slots of `learners_max` that are unavailable to nodes that are learners only because they hold keys."""
+"""The slots of `learners_max` that are unavailable to nodes that are learners only because of rule 6."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +121,7 @@ class VoterCandidate:
     draining: bool = False
     history_complete: bool = False
     has_keys: bool = False  # its disk holds keys for classified data
+    has_old_tenants: bool = False  # its disk may hold tenants that have left the partition
     match: int = 0  # the last log index that it acknowledged
     address: str = ""  # from its member entry
     log_address: str = ""  # from the Raft configuration
@@ -129,6 +131,11 @@ class VoterCandidate:
     value_awaited_s: float = 0.0  # how long it has lacked a payload while counting as complete
     is_excused: bool = False  # isolated by a drill, which does not count as downtime
     load: int = 0  # among equal candidates, the one with the lowest load gets the vote
+
+    @property
+    def needs_log(self) -> bool:
+        """Whether it must follow the log in order to erase data from its disk (rule 6)."""
+        return self.has_keys or self.has_old_tenants
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -548,23 +555,23 @@ def _learner_changes(
         elif slow:
             yield Remove(slow[0].id)
     if memory.surplus_since is not None and at - memory.surplus_since >= settings.replace_after_s:
-        yield from (Remove(seat.id) for seat in [*slow, *reversed(useful)] if not seat.has_keys)
+        yield from (Remove(seat.id) for seat in [*slow, *reversed(useful)] if not seat.needs_log)
     yield from learners_for_keys(now, settings)
 
 
 def useless_learners(
     now: ClusterObservation, memory: AutopilotMemory, at: float, settings: AutopilotSettings
 ) -> Iterable[Action]:
-    """Yield removals of the learners that will never vote and have no keys to erase."""
+    """Yield removals of the learners that will never vote and have nothing to erase."""
     useful = _promotable_learners(now, memory, at, settings)
     for seat in now.seats:
-        is_linking = seat.has_keys and seat.member and is_new_learner(seat, memory, at, settings)
+        is_linking = seat.needs_log and seat.member and is_new_learner(seat, memory, at, settings)
         if seat.vote == "learner" and seat not in useful and not _follows_erasures(seat) and not is_linking:
             yield Remove(seat.id)
 
 
 def learners_for_keys(now: ClusterObservation, settings: AutopilotSettings) -> Iterable[Action]:
-    """Yield the actions that make nodes with keys learners (rule 6)."""
+    """Yield the actions that make nodes with data to erase learners (rule 6)."""
     if sum(seat.vote == "learner" for seat in now.seats) < settings.learners_max - _SLOTS_FOR_REPLACEMENTS:
         yield from (
             Learn(seat.id, seat.address)
@@ -574,8 +581,8 @@ def learners_for_keys(now: ClusterObservation, settings: AutopilotSettings) -> I
 
 
 def _follows_erasures(seat: VoterCandidate) -> bool:
-    """Return whether the node must follow the log to learn about key erasures (rule 6)."""
-    return seat.has_keys and seat.member and seat.alive
+    """Return whether the node must follow the log to learn about erasures (rule 6)."""
+    return seat.needs_log and seat.member and seat.alive
 
 
 # ---- descriptions for operators ----------------------------------------------------------------------------
@@ -660,6 +667,8 @@ def _describe_learner(
             f"the learner {seat.id} holds keys for personal data, and follows the log so that it erases them "
             "when the other nodes do"
         )
+    if seat.has_old_tenants and (seat.draining or memory.voters >= settings.voters):
+        return f"the learner {seat.id} follows the log so that it erases the tenants that have left the partition"
     left = stable_in(seat, memory, at, settings)
     if left:
         return f"the learner {seat.id} can be promoted in {left:.0f} s if it stays healthy"

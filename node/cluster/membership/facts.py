@@ -42,6 +42,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     """How long the node has been missing a payload, even if it counts as complete. Sent only in
     multi-region clusters.
     """
+    purged_below: int | UnsetType = UNSET
+    """See `Coordinator.purged_below`. Not sent by a node that has never received the log."""
 
 
 class UnaryRpc(Protocol):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node.cluster.admin import ClusterView, MemberStatus, MemberView, VoteStatus
@@ -32,6 +33,7 @@ from node.cluster.membership.facts import NodeFactsRegistry
 from node.cluster.membership.quorum_clock import QuorumClock
 from node.cluster.membership.voter_policy import VoterPolicy
 from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
 from node.coordinator.state.feature_levels import level_support
 from node.errors import Unavailable
 from node.language.messages import ResourceSize
@@ -97,20 +99,23 @@ class ClusterObserver:
         """Return the autopilot's input. This node must be the leader."""
         coordinator, status = self._read()
         members = {member.id: member for member in coordinator.cluster.members()}
+        purged_below = MOVED_HISTORY.of(coordinator.state).purged_below()
         seats = {
-            node_id: self._candidate(node_id, members.get(node_id), status)
+            node_id: self._candidate(node_id, members.get(node_id), status, purged_below)
             for node_id in (*status.voters, *status.learners)
         }
         for member in members.values():
             if member.id not in seats and member.role == "voter":
-                seats[member.id] = self._candidate(member.id, member, status)
+                seats[member.id] = self._candidate(member.id, member, status, purged_below)
         return ClusterObservation(
             leader_id=self._node_id,
             commit_index=status.commit_index,
             seats=tuple(seats[node_id] for node_id in sorted(seats)),
         )
 
-    def _candidate(self, node_id: str, member: ClusterMember | None, status: RaftStatus) -> VoterCandidate:
+    def _candidate(
+        self, node_id: str, member: ClusterMember | None, status: RaftStatus, purged_below: int
+    ) -> VoterCandidate:
         facts = self._facts_registry.get(node_id)
         _, last_facts = self._facts_registry.last(node_id)
         site = site_of(member.labels) if member is not None and member.labels else NO_SITE
@@ -127,6 +132,9 @@ class ClusterObserver:
             draining=member is not None and member.draining,
             history_complete=facts is not None and facts.history_complete and not facts.storage_full,
             has_keys=last_facts is not None and last_facts.has_keys,
+            has_old_tenants=last_facts is not None
+            and last_facts.purged_below is not UNSET
+            and last_facts.purged_below < purged_below,
             match=status.match.get(node_id, 0),
             address=member.address if member is not None else "",
             log_address=status.voters.get(node_id, status.learners.get(node_id, "")),

@@ -1,6 +1,13 @@
 """Reads, copies and scrubs a node's databases."""
 
-from node.coordinator.state.cluster.moved_history import MOVED_HISTORY, MovedHistory
+from node.coordinator.state.cluster.moved_history import (
+    MOVED_HISTORY,
+    OLD_COPIES,
+    UNUSED_NUMBERS,
+    MovedHistory,
+    OldCopy,
+    UnusedNumbers,
+)
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.store import tenant_history
 from node.coordinator.state.store.audit import ChainPosition

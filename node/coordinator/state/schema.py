@@ -14,7 +14,7 @@ from node.coordinator.state.auth.principals import PRINCIPALS
 from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
 from node.coordinator.state.cluster.handed_attempts import HANDED_ATTEMPTS
 from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
-from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY, OLD_COPIES, UNUSED_NUMBERS
 from node.coordinator.state.cluster.tenant_homes import TENANT_HOMES
 from node.coordinator.state.commands import Batch, BatchPart, Command
 from node.coordinator.state.core_movers import CORE_MOVERS
@@ -73,6 +73,8 @@ CORE: Final[Tables] = (
     TENANT_HOMES,
     HANDED_ATTEMPTS,
     MOVED_HISTORY,
+    UNUSED_NUMBERS,
+    OLD_COPIES,
 )
 
 

@@ -1,7 +1,8 @@
 """Joins the backups of several partitions into one stream, on the node that received the request.
 
 The partitions are copied at different moments. So the backup starts only while no tenant moves to or from one of them,
-and fails if a move starts before its end. Each tenant is then in exactly one part, and is complete.
+and fails if a move starts before its end. Each tenant is then in exactly one part, and is complete. To avoid that
+failure, the backup has the leader of `default` delay new moves.
 """
 
 from __future__ import annotations
@@ -17,13 +18,19 @@ import msgspec
 
 from node.api.responses.problems import invalid_query
 from node.api.server import Call
+from node.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Directory, TenantPlacement
 from node.errors import Overloaded, ThaiyyalError, Unavailable
 from node.features.backup.format import BACKUP_MAGIC, KEY_FILE_MAGIC, BackupDecoder, BackupPart
+from node.features.partitions.recovery.queries import DelayMoves
 from thaiyyal.api.backup import WITH_KEYS, key_file_prefix
 
 MOVE_WAIT_S: Final = 20.0
 """The time that a backup waits for running moves. A client waits a minute for the first byte."""
+RETRY_WAIT_S: Final = 300.0
+"""The time for which new moves are delayed after a backup has given up waiting, so that its next try can start."""
+_DELAY_S: Final = 30.0  # New moves resume after this time if the backup's node fails.
+_RENEW_S: Final = 3.0
 
 
 class _PartStream:
@@ -61,6 +68,7 @@ class ClusterBackup:
             raise invalid_query("partition", "`default` is backed up with the cluster; omit the partition")
         self._call = call
         self._only = only
+        self._has_given_up = False
         self.has_keys = False
         """Whether any partition has classified data. It is known after the first chunk."""
 
@@ -69,10 +77,12 @@ class ClusterBackup:
         routing, id = self._call.server.routing, secrets.token_hex(8)
         if self._only:
             await routing.server_of(self._only)  # Raises `OutsideRegion` or `NotFound`.
-        before = await self._wait_for_moves()
-        names, parts = self._names(before), list[_PartStream]()
-        separate = tuple(name for name in before.partitions if name not in names and not self._only)
+        await self._delay_moves(_DELAY_S)
+        renewal, parts = asyncio.create_task(self._renew_delay()), list[_PartStream]()
         try:
+            before = await self._wait_for_moves()
+            names = self._names(before)
+            separate = tuple(name for name in before.partitions if name not in names and not self._only)
             for at, name in enumerate(names):
                 with _naming(name):
                     node = (await routing.server_of(name)).node
@@ -96,8 +106,23 @@ class ClusterBackup:
             await self._check_no_move(before)  # A move also deletes history that the source had yet to send.
             yield last
         finally:
+            renewal.cancel()
             for each in parts:
                 await each.chunks.aclose()  # type: ignore[attr-defined]
+            await self._delay_moves(RETRY_WAIT_S if self._has_given_up else 0.0)
+
+    async def _delay_moves(self, seconds: float) -> None:
+        partitions = self._call.node.partitions
+        query = DelayMoves(tuple(self._names(partitions.directory)), seconds)
+        with contextlib.suppress(ThaiyyalError), acting_as(None):  # `_check_no_move` detects any move.
+            await partitions.default_context().partition_calls.query(
+                DEFAULT_PARTITION, query, timeout_s=_RENEW_S
+            )
+
+    async def _renew_delay(self) -> None:
+        while True:
+            await asyncio.sleep(_RENEW_S)
+            await self._delay_moves(_DELAY_S)
 
     async def _join(self, parts: list[_PartStream], *, with_keys: bool) -> AsyncIterator[bytes]:
         if with_keys and self.has_keys:
@@ -134,6 +159,7 @@ class ClusterBackup:
                 async with asyncio.timeout_at(deadline):
                     await partitions.changed.wait()
             except TimeoutError:
+                self._has_given_up = True
                 raise Unavailable(
                     f"the tenant {moving[0]} is moving between partitions; run the backup again after the move "
                     "has ended, or abandon the move"

@@ -1,10 +1,14 @@
 """Tests that partitions are spread over the nodes, and that member operations consider all of them."""
 
+import contextlib
+
 import pytest
 
 from tests.support.nodes.cluster_process import running_cluster
-from tests.support.nodes.partitions import create_partition, partition_view, request
+from tests.support.nodes.partitions import create_partition, move_tenant, partition_view, request
 from tests.waiting import eventually
+
+MARKER = "MARKER-OF-SHOP"
 
 
 @pytest.fixture(scope="module")
@@ -17,6 +21,15 @@ def cluster(tmp_path_factory):
 def voters(cluster, partition):
     members = request(cluster.nodes["v0"], "GET", "/v1/cluster/members", partition=partition)[1]["members"]
     return {cluster.name_of(each["id"]) for each in members if each["vote"] in ("leader", "voter")}
+
+
+def has_marker(node):
+    """Return whether a file of the partition `p` contains the marker."""
+    for path in node.data_dir.glob("partitions/p.*/**/*"):
+        with contextlib.suppress(OSError):
+            if MARKER.encode() in path.read_bytes():
+                return True
+    return False
 
 
 def test_a_partition_whose_founder_dies_is_explained_and_can_be_deleted(cluster):
@@ -50,9 +63,18 @@ def test_leadership_is_transferred_in_the_named_partition(cluster):
 
 
 def test_a_new_node_takes_a_vote_and_gives_it_back_before_it_leaves(cluster):
-    first, joined = cluster.nodes["v0"], cluster.add("v3")
+    first = cluster.nodes["v0"]
+    move_tenant(first, "shop", "p")
+    assert request(first, "PUT", "/v1/kv/note", {"value": MARKER}, tenant="shop")[0] < 300
+    joined = cluster.add("v3")
     eventually(lambda: "v3" in (found := voters(cluster, "p")) and len(found) == 3, timeout_s=90, every_s=0.3)
     assert voters(cluster, "default") == {"v0", "v1", "v2"}
+
+    # The former voter receives no log any more, but must erase a tenant that leaves.
+    [former] = cluster.nodes.keys() - voters(cluster, "p")
+    eventually(lambda: has_marker(cluster.nodes[former]))
+    move_tenant(first, "shop", "default")
+    eventually(lambda: not any(map(has_marker, cluster.nodes.values())), timeout_s=90, every_s=0.5)
 
     other = cluster.nodes[min(voters(cluster, "p") - {"v0", "v3"})]
     other.kill()

@@ -1,11 +1,13 @@
 """A tenant's live executions, keys, values and dead letters keep working after it has moved."""
 
+import json
 import os
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import pytest
 
+from node.features.partitions.tenant_files.background import PURGES_FILE
 from node.identity.master_keys import VARIABLE, new_key_text
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.partitions import create_partition, move_tenant, request
@@ -119,6 +121,29 @@ def test_a_legal_hold_blocks_an_erasure_in_the_target_until_it_is_released(node)
     clinic.wait_for(f"/v1/data/erasures/{erasure}", "done")
     assert email not in str(clinic.call("GET", f"/v1/executions/{id}"))
     assert clinic.call("GET", f"/v1/executions/{id}")["status"] == "terminated"
+
+
+def test_an_erasure_and_a_scrub_wait_until_the_source_has_erased_its_copy(node):
+    bank, email, obstacle = Tenant(node, "bank"), "bob@example.org", node.data_dir / PURGES_FILE
+    bank.start("personal", inputs={"email": email})
+    obstacle.unlink(missing_ok=True)
+    obstacle.mkdir()  # The source cannot record the end of its scrub.
+    try:
+        move_tenant(node, "bank", "eu")
+        erasure = bank.call("POST", "/v1/data/erasures", {"subject": email, "why": "asked", "now": True})[
+            "id"
+        ]
+        for path in (f"/v1/data/erasures/{erasure}", "/v1/data:scrub"):
+            eventually(
+                lambda path=path: (
+                    [each["names"] for each in bank.call("GET", path)["waits_for"]] == [["default"]]
+                ),
+                timeout_s=60,
+            )
+    finally:
+        obstacle.rmdir()
+    bank.wait_for(f"/v1/data/erasures/{erasure}", "done")
+    assert "bank" in json.loads(obstacle.read_bytes())
 
 
 def test_a_schedule_that_was_set_in_the_source_starts_once_in_the_target(node):

@@ -90,7 +90,7 @@ def rows_of(state: State, tenant: str, clock_offset_s: float = 0.0) -> dict[str,
         rows = [mover.convert(mover.get(state, key), conversion) for key in keys]
         for x in rows if name == "executions" else ():
             x.recording = min(x.recording, 1)  # That of a retried execution is not ordered without a history.
-        if rows:
+        if rows and name != "old_copies":  # The target adds the source to that table.
             found[name] = [mover.decode(mover.encode(*each)) for each in zip(keys, rows, strict=True)]
     return found
 

@@ -377,3 +377,12 @@ def test_a_live_member_with_keys_on_disk_stays_a_learner(draining: bool) -> None
     assert AutopilotDriver().stay(400, *three, learning) == []
     assert AutopilotDriver().stay(60, *three, replace(learning, alive=False)) == [Remove("n4")]
     assert AutopilotDriver().stay(5, *three, replace(learning, member=False)) == [Remove("n4")]
+
+
+def test_a_former_voter_follows_the_log_until_it_has_erased_the_tenants_that_have_left() -> None:
+    three = (voter("n1"), voter("n2"), voter("n3"))
+    former = standby("n4", has_old_tenants=True)
+    learning = replace(former, vote="learner", match=COMMIT, history_complete=True)
+    assert AutopilotDriver().stay(5, *three, former, standby("n5")) == [Learn("n4", "")]
+    assert AutopilotDriver().stay(400, *three, learning) == []
+    assert AutopilotDriver().stay(400, *three, replace(learning, has_old_tenants=False)) == [Remove("n4")]

@@ -65,6 +65,7 @@ VOTERS_ONLY = {
     "call.admin.backup",
     "call.access.create",
     "call.partitions.balance",
+    "call.partitions.erased_tenants",
     "call.partitions.move_commit",
     "call.partitions.shared",
     "call.partitions.shared_rows",

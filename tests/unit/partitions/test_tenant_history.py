@@ -25,7 +25,7 @@ from node.features.partitions.moves.state import (
     RecordPurge,
     RefuseTenant,
 )
-from node.features.partitions.tenant_files import cleanup, history
+from node.features.partitions.tenant_files import cleanup, history, state
 from node.features.partitions.tenant_files.background import TenantFileCleaner
 from node.features.partitions.tenant_files.history import HistoryPart
 from node.features.partitions.tenant_files.numbers import execution_numbers
@@ -205,6 +205,42 @@ async def test_a_refused_tenant_leaves_nothing_in_the_history(source, target):
     assert await events_of(target, 3) == (0, b"")
     assert (await target.engine.executions.get(kept)).status == "completed"
     assert (await events_of(target, 1))[0]
+
+
+async def test_a_scrub_waits_only_for_the_imports_that_were_running(source, target):
+    await start(target, "shop", tags={"note": "MARKER"})
+    live = source.engine.state.executions[await start(source, "second", "wait")]
+    await until(lambda: live.moves > 1)
+    first, cleaner = await Attempt(source, target, "first").copy(), cleaner_of(target)
+    await release(target, "shop", 1)
+    await cleaner.purge(target.engine)
+    assert not target.engine.purged_below
+
+    second = await Attempt(source, target, "second").copy()
+    await first.open()
+    await cleaner.purge(target.engine)
+    assert target.engine.purged_below == MOVED_HISTORY.of(target.engine.state).purged_below() > 0
+    assert not on_disk(target, b"MARKER")
+    assert (await events_of(target, execution_numbers(second.move)[live.recording]))[0] == live.moves
+    second.part.close()
+
+
+async def test_abandoned_moves_do_not_use_up_the_history_limit(source, tmp_path, monkeypatch):
+    monkeypatch.setattr(state, "_UNUSED_RANGES_MAX", 1)
+    for _ in range(3):
+        await start(source, "shop")
+    async with partition(tmp_path / "small", history_keep_max=4) as target:  # A purge takes one number.
+        ids = [await start(target, "other")]
+        for epoch in (1, 2):
+            (await Attempt(source, target, "shop", epoch).copy()).part.close()
+            await target.engine.commands.propose(RefuseTenant("shop", epoch))
+            ids.append(await start(target, "other"))
+            await target.engine.replica.wait_durable(10)
+            await HistoryPart.purge(None, target.engine, "shop", epoch)
+            await target.engine.commands.propose(RecordPurge("shop", epoch))
+        assert [row.id for row in await rows_of(target, "other")] == ids
+        ids += [await start(target, "other") for _ in range(3)]
+        assert [row.id for row in await rows_of(target, "other")] == ids[-3:]
 
 
 async def test_a_late_purge_spares_the_history_of_a_tenant_that_has_returned(source, target):

@@ -84,9 +84,13 @@ class TenantHomes(Rows[str, TenantHome]):
         """Return the tenants whose rows here are copies. The source of a move counts a tenant until the release."""
         return {tenant for tenant in self.fenced if self[tenant].phase != "closed"} | self.unconfirmed
 
-    def has_incoming(self) -> bool:
-        """Return whether a tenant is being copied to this partition."""
-        return any(self[tenant].phase == "incoming" for tenant in self.fenced)
+    def imports(self) -> set[tuple[str, int]]:
+        """Return the tenants that are being copied to this partition, with the epochs of their moves."""
+        return {(tenant, self[tenant].epoch) for tenant in self.fenced if self[tenant].phase == "incoming"}
+
+    def has_unopened(self) -> bool:
+        """Return whether a tenant is incoming, or has been refused and not purged yet."""
+        return any(self[tenant].phase in ("incoming", "refused") for tenant in self.fenced)
 
     def check_tenant(self, tenant: str) -> None:
         """Raise `WrongPartition` unless this partition serves the tenant."""

@@ -31,7 +31,7 @@ from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
 from node.coordinator.state.store.recordings import RecordingLimits, RecordingStore
-from node.coordinator.state.store.retention import HistoryRetention
+from node.coordinator.state.store.retention import CountLimit, HistoryRetention
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.number_set import NumberSet
@@ -150,7 +150,7 @@ class HistoryStore:
     ) -> None:
         self.path = path
         self._keep_s = keep_s
-        self._keep_count_max = keep_count_max
+        self.count_limit = CountLimit(keep_count_max)
         self._connection = open_database(path, _SCHEMA, version=_FORMAT, reads=_FORMATS_READ)
         found = self._connection.execute("SELECT applied_index FROM meta").fetchone()
         self.applied_index: int = found[0] if found else 0
@@ -170,7 +170,7 @@ class HistoryStore:
             self.analytics_backlog,
             self.recordings,
             keep_s=keep_s,
-            keep_count_max=keep_count_max,
+            count_limit=self.count_limit,
         )
         self.audit = audit.AuditStore(self._connection, keep_s=audit_keep_s, keep_count_max=audit_keep_max)
 
@@ -340,11 +340,11 @@ class HistoryStore:
         connection.execute("BEGIN IMMEDIATE")
         try:
             newest = connection.execute("SELECT coalesce(max(number), 0) FROM executions").fetchone()[0]
-            newest = max([newest, *(row.number for row in page.rows)])
+            too_old = self.count_limit.up_to(max([newest, *(row.number for row in page.rows)]))
             rows = [
                 row
                 for row in page.rows
-                if (row.finished_at >= now - self._keep_s and row.number > newest - self._keep_count_max)
+                if (row.finished_at >= now - self._keep_s and row.number > too_old)
                 or exemptions.has(row.id, row.workflow_id)
             ]
             reencrypted = [(row.number, row.id) for row in page.rows if row.number in page.rewritten]

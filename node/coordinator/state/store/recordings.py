@@ -335,11 +335,15 @@ class RecordingStore:
         Their executions ended in the skipped log entries, so nothing else would ever delete them. The copy restores
         them if another node still has them.
         """
-        unfinished = self._connection.execute("SELECT number FROM recordings WHERE ended = 0")
-        dead = [number for (number,) in unfinished if number not in live_recordings]
-        self._remove(f"number IN {_LISTED}", (json.dumps(dead),))
+        self.delete_dead(live_recordings)
         self.note_size()
         self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
+
+    def delete_dead(self, live_recordings: NumberSet, *, up_to: float = float("inf")) -> None:
+        """Delete the unfinished recordings, up to a number, that are not in `live_recordings`."""
+        unfinished = self._connection.execute("SELECT number FROM recordings WHERE ended = 0")
+        dead = [number for (number,) in unfinished if number <= up_to and number not in live_recordings]
+        self._remove(f"number IN {_LISTED}", (json.dumps(dead),))
 
     def close_gap(self) -> None:
         """Remove the gap, because nothing is missing or no node has it any more."""

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Final
 
+from node.coordinator.state.cluster.moved_history import UnusedNumbers
 from node.coordinator.state.store import records
 from node.coordinator.state.store.analytics_backlog import AnalyticsBacklogStore
 from node.coordinator.state.store.recordings import RecordingStore
@@ -25,6 +26,22 @@ _QUIET_ROWS: Final = 500  # rows rechecked per flush while none is deleted: abou
 Row = tuple[Any, ...]
 
 
+class CountLimit:
+    """Limits the history to a range of execution numbers, without counting the `unused` ones."""
+
+    def __init__(self, count_max: int) -> None:
+        self._count_max = count_max
+        self.unused: Sequence[UnusedNumbers] = ()
+
+    def up_to(self, newest: int) -> int:
+        """Return the highest number that is beyond the limit."""
+        up_to = newest - self._count_max
+        for each in sorted(self.unused, key=lambda each: -each.last):
+            if each.last > up_to and each.first <= newest:
+                up_to -= min(each.count, newest - each.first + 1)
+        return up_to
+
+
 class HistoryRetention:
     """Applies retention to one `history.db`. `tags_of` returns the index terms of a row."""
 
@@ -36,14 +53,14 @@ class HistoryRetention:
         recordings: RecordingStore,
         *,
         keep_s: float,
-        keep_count_max: int,
+        count_limit: CountLimit,
     ) -> None:
         self._connection = connection
         self._tags_of = tags_of
         self._analytics_backlog = analytics_backlog
         self._recordings = recordings
         self._keep_s = keep_s
-        self._keep_count_max = keep_count_max
+        self._count_limit = count_limit
         self.reset()
 
     def reset(self) -> None:
@@ -64,8 +81,8 @@ class HistoryRetention:
         if exemptions.is_unknown:
             return
         last = self._connection.execute("SELECT max(number) FROM executions").fetchone()[0] or 0
-        before, up_to = now - self._keep_s, last - self._keep_count_max
-        doubled = (before - self._keep_s, up_to - self._keep_count_max)
+        before, up_to = now - self._keep_s, self._count_limit.up_to(last)
+        doubled = (before - self._keep_s, self._count_limit.up_to(up_to))
         ingested_before, ingested_up_to = self._analytics_backlog.retention_bounds((before, up_to), doubled)
 
         def is_old(row: Row) -> bool:

@@ -22,7 +22,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
-from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY, UNUSED_NUMBERS
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.execution import Execution
@@ -111,7 +111,9 @@ class Stores:
         self._recorded_events: list[NumberedEvent] = []  # not in history.db yet
         self._imported: list[ImportedPage] = []  # not in history.db yet
         self._readable_from = 0  # reads wait until history.db has this log entry
-        self._is_receiving = False  # whether a tenant was incoming at the last flush
+        self._is_receiving = (
+            False  # whether a tenant was incoming, or refused and not purged, at the last flush
+        )
         self._by_id: dict[str, FinishedExecution] = {}  # waiting for history.db, or being written there
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
@@ -146,6 +148,7 @@ class Stores:
         """Load and return (state, applied index, term). Call this first."""
         state, self._live_index, term = self._live.load()
         self._accepted_at_flush = state.accepted
+        self._note_moves(state)
         history = self._history
         if history.applied_index < self._live_index:
             # History is written first, so the node crashed while installing a snapshot, or the file was lost.
@@ -291,13 +294,12 @@ class Stores:
         """Make later flushes write their plans again, so that unused plans can be deleted meanwhile."""
         self._plans_known.clear()
 
-    async def delete_dead_recordings(self, state: State) -> None:
-        """Delete the unfinished recordings of executions that are no longer in the state."""
-        in_memory, history = self._recordings_in_memory(state), self._history
+    async def delete_dead_recordings(self, state: State, up_to: int) -> None:
+        """Delete the unfinished recordings, up to a number, of executions that are no longer in the state."""
+        in_memory = self._recordings_in_memory(state)
         await self.change_history(
-            lambda _: history.recordings.after_snapshot(
-                accepted=state.accepted,
-                live_recordings=NumberSet(chain(in_memory, self._live.sleeping_recordings())),
+            lambda history: history.recordings.delete_dead(
+                NumberSet(chain(in_memory, self._live.sleeping_recordings())), up_to=up_to
             )
         )
 
@@ -448,7 +450,7 @@ class Stores:
         recorded, self._recorded = self._recorded, []
         events, self._recorded_events = self._recorded_events, []
         imported, self._imported = self._imported, []
-        self._is_receiving = state.tenant_homes.has_incoming()
+        self._note_moves(state)
         self._children = COMPENSABLE_CHILDREN.of(state)
         self._job = FlushJob(
             state,
@@ -587,10 +589,14 @@ class Stores:
             self._recorded_events = [each for each in self._recorded_events if each[0] in live_recordings]
         return state, installed
 
+    def _note_moves(self, state: State) -> None:
+        self._is_receiving = state.tenant_homes.has_unopened()
+        self._history.count_limit.unused = tuple(UNUSED_NUMBERS.of(state).values())
+
     def _widen_gap(self, state: State, index: int) -> None:
         """Copy the whole history if a snapshot has skipped the arrival of a tenant, whose rows can have any age."""
         gap = self._history.gap
-        self._is_receiving = state.tenant_homes.has_incoming()
+        self._note_moves(state)
         if gap is not None and any(
             row.written_at >= gap.since > 0 for row in MOVED_HISTORY.of(state).values()
         ):

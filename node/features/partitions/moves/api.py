@@ -39,6 +39,9 @@ PROGRESS_S: Final = 2.0
 """The time that a source gets to report the progress of a move."""
 CHECK_S: Final = 8.0
 """The time that a target gets to prove that it has a quorum. It allows for an election."""
+BACKUP_WAIT_S: Final = 20.0
+"""The time that a request for a move waits for a backup."""
+_BACKUP_POLL_S: Final = 0.25
 
 MovePhase = Literal[
     "starting",
@@ -118,7 +121,13 @@ async def move_tenant(call: Call, body: MoveBody) -> Response[TenantView]:
     placement = (await call.call_leader(GetTenant(tenant))).placement
     if not placement.target and placement.partition != body.to:
         await _check_target(call, body.to)
-    record = await call.call_leader(RequestMoveMutation(tenant, body.to))
+    deadline = asyncio.get_running_loop().time() + BACKUP_WAIT_S
+    while (record := await call.call_leader(RequestMoveMutation(tenant, body.to))).awaits_backup:
+        if asyncio.get_running_loop().time() > deadline:
+            raise Conflict(
+                "a backup is running, or waiting for other moves; start the move after it has ended"
+            )
+        await asyncio.sleep(_BACKUP_POLL_S)
     return Response(await _view(call, record), status=202 if record.placement.target else 200)
 
 

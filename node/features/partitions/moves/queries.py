@@ -6,6 +6,7 @@ import heapq
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.cluster.partitions.directory import DEFAULT_PARTITION, UNPLACED, TenantPlacement
 from node.cluster.rpc.queries import Mutation, Query
@@ -13,6 +14,7 @@ from node.coordinator.interface.state import State
 from node.errors import Conflict
 from node.features.partitions.directory.state import PLACEMENTS
 from node.features.partitions.moves.state import MOVES, AbandonMove, MoveRecord, RequestMove
+from node.features.partitions.recovery.queries import awaiting_backup
 from node.pages import Page
 
 if TYPE_CHECKING:
@@ -25,6 +27,7 @@ class TenantRecord(Struct, frozen=True, array_like=True):
     name: str
     placement: TenantPlacement
     move: MoveRecord | None
+    awaits_backup: bool = False  # a requested move was not started
 
 
 def _record_of(state: State, name: str) -> TenantRecord:
@@ -62,13 +65,17 @@ class ListTenants(Query[Page[TenantRecord]], frozen=True, tag=2):
 
 
 class RequestMoveMutation(Mutation[TenantRecord], frozen=True, tag=541):
-    """Starts a move. Raises `NotFound`, `Conflict` or `Overloaded`."""
+    """Starts a move, unless a backup delays it. Raises `NotFound`, `Conflict` or `Overloaded`."""
 
     allowed_callers = "any node"
     name: str
     target: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> TenantRecord:
+        record = _record_of(leader.state, self.name)
+        ends = {record.placement.partition, self.target}
+        if len(ends) > 1 and not record.placement.target and ends & awaiting_backup(leader):
+            return replace(record, awaits_backup=True)
         await leader.commands.propose(RequestMove(self.name, self.target))
         return _record_of(leader.state, self.name)
 

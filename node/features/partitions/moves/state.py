@@ -16,6 +16,7 @@ from node.cluster.partitions.directory import DEFAULT_PARTITION, UNPLACED
 from node.coordinator.interface.handover import TenantHome, change_home
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import AttemptKey, State
+from node.coordinator.interface.stores import OLD_COPIES, OldCopy
 from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
 from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.state import (
@@ -122,6 +123,7 @@ class StartDeparture(SourceCommand, frozen=True, tag=530):
         if last is not None and (last.epoch >= self.epoch or last.phase in RUNNING_PHASES):
             raise self.outdated()
         self.store(t, Departure(self.epoch, self.target))
+        OLD_COPIES.of(t.state)[self.tenant, self.target] = OldCopy(self.epoch)
 
 
 class CloseTenant(SourceCommand, frozen=True, tag=531):
@@ -234,6 +236,7 @@ class OpenTenant(MoveCommand, frozen=True, tag=538):
             raise self.outdated()
         home = replace(t.state.tenant_homes[self.tenant], phase="open", is_unconfirmed=True)
         change_home(t, self.tenant, home, self.running)
+        OLD_COPIES.of(t.state)[self.tenant, home.other] = OldCopy(self.epoch)
         del IMPORTS.of(t.state)[self.tenant]
 
 

@@ -22,11 +22,11 @@ async def delete_executions(coordinator: Coordinator, tenant: str, up_to: int) -
 async def delete_leftovers(coordinator: Coordinator, up_to: dict[str, int]) -> None:
     """Delete the records, recordings, tags and plans that belong to no execution or row of a remaining tenant.
 
-    They do not name their tenant. `up_to` has the last number of each purged tenant. No tenant may be incoming, because
-    its data arrives in any order.
+    They do not name their tenant. `up_to` has the last number of each purged tenant. No tenant with lower numbers may
+    be incoming, because its data arrives in any order.
     """
     stores, number = coordinator.stores, 0
-    await stores.delete_dead_recordings(coordinator.state)
+    await stores.delete_dead_recordings(coordinator.state, max(up_to.values()))
     delete = partial(tenant_history.delete_unused_recordings, up_to=max(up_to.values()))
     while number := await stores.change_history(partial(delete, after=number)):
         pass

@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.stores import MOVED_HISTORY, HistoryPage, MovedHistory, RecordingsPage
-from node.coordinator.interface.tables import Refusal
+from node.coordinator.interface.stores import (
+    MOVED_HISTORY,
+    OLD_COPIES,
+    UNUSED_NUMBERS,
+    HistoryPage,
+    MovedHistory,
+    OldCopy,
+    RecordingsPage,
+    UnusedNumbers,
+)
+from node.coordinator.interface.tables import InternalCommand, Refusal
+from node.feature_levels import LEVEL_0_23
 from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
 from node.values.references import PayloadManifest, split_hashes
 
 _RESERVED_MAX: Final = 1 << 32
+_UNUSED_RANGES_MAX: Final = 64
 
 
 class ReserveNumbers(ImportCommand, frozen=True, tag=570):
@@ -27,7 +39,9 @@ class ReserveNumbers(ImportCommand, frozen=True, tag=570):
         state, rows, tenant = at.state, MOVED_HISTORY.of(at.state), self.ticket.tenant
         row, first = rows.get(tenant, MovedHistory()), state.accepted + 1
         state.accepted += self.count
-        rows[tenant] = replace(row, first=row.first or first, last=state.accepted)
+        rows[tenant] = replace(
+            row, first=row.first or first, last=state.accepted, reserved=row.reserved + self.count
+        )
         return b"%d" % first
 
 
@@ -97,12 +111,38 @@ class PurgeFiles(PurgeCommand, frozen=True, tag=574):
     """Have every replica delete the history and the other files of a tenant that has left, and scrub its disk."""
 
     def apply(self, at: ApplyContext) -> None:
-        if self.is_due(at.state):
-            row = MovedHistory(purged_up_to=at.state.accepted, purged_in=self.epoch)
-            at.state.accepted += (
-                1  # Feature records take this number, and later ones must not count as purged.
-            )
-            MOVED_HISTORY.of(at.state)[self.tenant] = row
+        if not self.is_due(at.state):
+            return
+        state, rows = at.state, MOVED_HISTORY.of(at.state)
+        if (old := rows.get(self.tenant)) is not None and old.reserved:
+            _add_unused(at, UnusedNumbers(old.first, old.last, old.reserved))
+        rows[self.tenant] = MovedHistory(purged_up_to=state.accepted, purged_in=self.epoch)
+        state.accepted += 1  # Feature records take this number, and later ones must not count as purged.
+
+
+class ForgetOldCopy(InternalCommand, frozen=True, tag=579):
+    """Record that another partition has erased the copy of a tenant that it had since the move with this epoch."""
+
+    feature_level = LEVEL_0_23
+    tenant: str
+    partition: str
+    epoch: int
+
+    def apply(self, at: ApplyContext) -> None:
+        copies, key = OLD_COPIES.of(at.state), (self.tenant, self.partition)
+        if copies.get(key) == OldCopy(self.epoch):
+            del copies[key]
+
+
+def _add_unused(at: ApplyContext, numbers: UnusedNumbers) -> None:
+    """Add a range. If there are too many, merge the two closest ones, which can only prolong the retention."""
+    rows = UNUSED_NUMBERS.of(at.state)
+    rows[numbers.first] = numbers
+    if len(rows) > _UNUSED_RANGES_MAX:
+        ranges = [rows[first] for first in sorted(rows)]
+        low, high = min(pairwise(ranges), key=lambda pair: pair[1].first - pair[0].last)
+        del rows[high.first]
+        rows[low.first] = UnusedNumbers(low.first, max(low.last, high.last), low.count + high.count)
 
 
 def _drop_payloads(at: ApplyContext, tenant: str, names: list[bytes]) -> None:

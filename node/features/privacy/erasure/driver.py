@@ -22,6 +22,7 @@ from node.features.privacy.erasure.rows import (
     ErasureBlockers,
     ErasureKey,
     is_scrubbed,
+    old_copies_of,
     replica_nodes,
 )
 from node.features.privacy.erasure.survey import ErasureSurvey, survey_subject
@@ -83,6 +84,7 @@ class ErasureDriver:
                 erasure is not None
                 and erasure.status == SCRUBBING
                 and is_scrubbed(leader.state, erasure.scrub)
+                and not old_copies_of(leader.state, key[0])
             ):
                 await self._finish(key, erasure)
 

@@ -307,10 +307,17 @@ def _erasure(leader: Coordinator, tenant: str, number: int, *, whole: bool = Tru
     if erasure is None:
         raise NotFound(f"there is no erasure er-{number}; the receipts of old erasures are in the audit log")
     now = leader.cluster_clock.now()
-    return erasure_object(leader.state, number, erasure, now, scrub_failures_of(leader), whole=whole)
+    return erasure_object(
+        leader.state, (tenant, number), erasure, now, scrub_failures_of(leader), whole=whole
+    )
 
 
 # ---- scrubs ---------------------------------------------------------------------------------------------------
+
+
+def _scrub(leader: Coordinator) -> ViewObject:
+    tenant = caller.tenant if (caller := current_caller()) is not None else ""
+    return scrub_object(leader.state, tenant, leader.cluster_clock.now(), scrub_failures_of(leader))
 
 
 class GetScrub(Query[ViewObject], frozen=True, tag=7):
@@ -320,7 +327,7 @@ class GetScrub(Query[ViewObject], frozen=True, tag=7):
     allowed_callers = "any node"
 
     async def execute(self, leader: Coordinator) -> ViewObject:
-        return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
+        return _scrub(leader)
 
 
 class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
@@ -330,7 +337,7 @@ class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
         await leader.commands.propose(c.StartScrub())
-        return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
+        return _scrub(leader)
 
 
 class ReportScrubFailure(Query[None], frozen=True, tag=1):

@@ -122,7 +122,7 @@ class ErasureWait(Struct, frozen=True, kw_only=True):
 
     kind: WaitKind
     text: Annotated[str, Doc("A human-readable description that completes the phrase `waits for`.")]
-    names: Annotated[list[str], Doc("The names of the legal holds or nodes.")]
+    names: Annotated[list[str], Doc("The names of the legal holds, nodes or partitions.")]
     until: Timestamp | None
 
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.interface.state import State
+from node.coordinator.interface.stores import OLD_COPIES
 from node.coordinator.interface.tables import Arrival, Refusal, RowMover, Rows, Table, VersionedRows
 from node.features.privacy.protection.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES, merge_classes
@@ -212,6 +213,11 @@ def is_scrubbed(state: State, number: int) -> bool:
         scrub.number >= number
         and min(map(scrub.last_confirmed_by, replica_nodes(state)), default=0) >= number
     )
+
+
+def old_copies_of(state: State, tenant: str) -> tuple[str, ...]:
+    """Return the partitions that may still have the tenant's data and keys on their disks, because of a move."""
+    return tuple(sorted(partition for owner, partition in OLD_COPIES.of(state) if owner == tenant))
 
 
 class _ErasureMover(RowMover[ErasureKey, Erasure]):

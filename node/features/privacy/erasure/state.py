@@ -38,6 +38,7 @@ from node.features.privacy.erasure.rows import (
     Erasure,
     ErasureBlockers,
     is_scrubbed,
+    old_copies_of,
     replica_nodes,
 )
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS, DataClass
@@ -515,7 +516,7 @@ class FinishErasure(_ErasureCommand, frozen=True, tag=192):
 
     def apply(self, context: ApplyContext) -> None:
         erasure = self._erasure(context.state, SCRUBBING)
-        if not is_scrubbed(context.state, erasure.scrub):
+        if not is_scrubbed(context.state, erasure.scrub) or old_copies_of(context.state, self.tenant):
             raise Refusal("conflict", f"er-{self.number} is waiting for the disk scrub")
         self._store(context.state, replace(erasure, status=DONE, ended_at=context.now, receipt=self.receipt))
 

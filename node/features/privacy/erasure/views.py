@@ -21,7 +21,15 @@ from node.features.privacy.erasure.responses import (
     WaitKind,
     view_object,
 )
-from node.features.privacy.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, replica_nodes
+from node.features.privacy.erasure.rows import (
+    OPEN,
+    SCRUBBING,
+    SCRUBS,
+    Erasure,
+    ErasureKey,
+    old_copies_of,
+    replica_nodes,
+)
 from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import ErasureSurvey, listed_max
 from node.features.privacy.protection.legal_holds import LegalHold
@@ -51,12 +59,18 @@ def is_overdue(state: State, erasure: Erasure, now: float) -> bool:
 
 
 def erasure_object(
-    state: State, number: int, erasure: Erasure, now: float, failures: ScrubFailures, *, whole: bool = True
+    state: State,
+    key: ErasureKey,
+    erasure: Erasure,
+    now: float,
+    failures: ScrubFailures,
+    *,
+    whole: bool = True,
 ) -> ViewObject:
     """Return the API view of an erasure. `whole` includes its receipt."""
     return view_object(
         ErasureView(
-            id=f"er-{number}",
+            id=f"er-{key[1]}",
             status=status_of(erasure),
             why=erasure.why,
             by=erasure.by,
@@ -67,7 +81,7 @@ def erasure_object(
             ended_at=erasure.ended_at,
             erased=counts_object(erasure.gone),
             terminated=erasure.terminated,
-            waits_for=_scrub_waits(state, erasure.scrub, now, failures)
+            waits_for=_scrub_waits(state, key[0], erasure.scrub, now, failures)
             if erasure.status == SCRUBBING
             else _waits(erasure),
             overdue=is_overdue(state, erasure, now),
@@ -105,15 +119,15 @@ def hold_object(name: str, hold: LegalHold) -> ViewObject:
     )
 
 
-def scrub_object(state: State, now: float, failures: ScrubFailures) -> ViewObject:
-    """Return the API view of the latest scrub."""
+def scrub_object(state: State, tenant: str, now: float, failures: ScrubFailures) -> ViewObject:
+    """Return the API view of the latest scrub, for a caller in this tenant."""
     scrub = SCRUBS.of(state).last
     return view_object(
         ScrubView(
             number=scrub.number,
             begun_at=scrub.begun_at,
             next_at=scrub.due,
-            waits_for=_scrub_waits(state, scrub.number, now, failures),
+            waits_for=_scrub_waits(state, tenant, scrub.number, now, failures),
         )
     )
 
@@ -134,7 +148,9 @@ def _waits(erasure: Erasure) -> list[ErasureWait]:
     return waits
 
 
-def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures) -> list[ErasureWait]:
+def _scrub_waits(
+    state: State, tenant: str, number: int, now: float, failures: ScrubFailures
+) -> list[ErasureWait]:
     scrub = SCRUBS.of(state).last
     if scrub.number < number:
         return [_wait("scrub", f"the disk scrub at {_format_minute(scrub.due)}", until=scrub.due)]
@@ -152,6 +168,9 @@ def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures)
     if down:
         text = f"{', '.join(down)} (down): restart the node, or remove it and destroy its disk"
         waits.append(_wait("away", text, down))
+    if not waits and (partitions := old_copies_of(state, tenant)):
+        text = f"all nodes of the partition {', '.join(partitions)} to erase the tenant's copy from a move"
+        waits.append(_wait("scrub", text, partitions))
     return waits
 
 

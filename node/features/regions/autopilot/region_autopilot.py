@@ -393,7 +393,7 @@ class _Evaluation:
         settings = self.settings
         yield from useless_learners(self._now, self._memory, self._at, settings)
         unneeded = {
-            id: since for id, since in self.waits.unneeded_since.items() if not self._seats[id].has_keys
+            id: since for id, since in self.waits.unneeded_since.items() if not self._seats[id].needs_log
         }
         for seat in map(self._seats.__getitem__, self._to_learn):
             if seat.vote == "none":
