@@ -230,7 +230,9 @@ class Leader:
         if state.limits != (limits := self._settings.limits.at_level(state.level)):
             self.proposer.submit(c.Configure(limits))
         ready, timers = outstanding(state)
-        self.recovery.take_over(ready)
+        # No leader has dispatched the attempts of a tenant that its source has not released, so none is in doubt.
+        arriving = state.tenant_homes.unconfirmed
+        self.recovery.take_over(each for each in ready if each.execution.tenant not in arriving)
         log.info(
             "coordinating",
             extra={

@@ -17,9 +17,9 @@ class ChangeHome(InternalCommand, frozen=True):
         change_home(t, self.tenant, self.home, self.running)
 
 
-def change(cluster, phase, running=(), *, tenant="shop"):
+def change(cluster, phase, running=(), *, tenant="shop", is_unconfirmed=False):
     """Change the tenant's phase on every replica, as an entry of the log would."""
-    command = ChangeHome(tenant, TenantHome(1, phase, "other"), running)
+    command = ChangeHome(tenant, TenantHome(1, phase, "other", is_unconfirmed=is_unconfirmed), running)
     batch = c.Batch(cluster.coordinator.cluster_clock.now(), 0.5, 0, [command])
     for node in cluster.nodes.values():
         node.coordinator._on_applied(batch, apply(node.coordinator.state, batch))

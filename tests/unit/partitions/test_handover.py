@@ -211,6 +211,23 @@ async def test_an_incoming_tenant_is_inert_until_it_opens(tmp_path):
         assert {key[0] for key in pool(move.target).started} == {sleeping, queued}
 
 
+@virtual
+async def test_no_write_is_in_doubt_if_the_target_loses_its_leader_before_the_release(tmp_path):
+    async with moving(tmp_path) as move:
+        move.source.coordinator.leader.handover.pause("shop")
+        queued = await move.start()
+        move.close()
+        move.copy()
+        change(move.target, "open", is_unconfirmed=True)
+        move.target.nodes["v1"].stop()
+        move.target.elect("v2")
+        await move.target.until(lambda: move.target.coordinator.leader.recovery.takeover is None)
+        await asyncio.sleep(0.1)
+        assert not pool(move.target).started
+        change(move.target, "open")
+        await move.target.until(lambda: move.target.where(queued), 5)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 @virtual
