@@ -75,10 +75,16 @@ class DirectoryGate:
 
         A body is never passed to `default` on the strength of a stored copy, because the tenant may have left for a
         partition in other regions. Other requests soon use that copy, so that they work while `default` is down.
+
+        A node whose cluster had no partitions waits only if it knows a leader, which then responds at once.
         """
         partitions, now = self._partitions, asyncio.get_running_loop().time()
         if partitions.is_confirmed or tenant == DEFAULT_TENANT:
             return
+        if partitions.was_unpartitioned:
+            default, has_body = partitions.contexts.get(DEFAULT_PARTITION), False
+            if default is None or default.watch.leader_id is None:
+                return
         if self._stored_copy_at is None:
             self._stored_copy_at = now + _STORED_COPY_AFTER_S
         is_required = has_body and partitions.directory.placement_of(tenant).partition == DEFAULT_PARTITION

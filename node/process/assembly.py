@@ -84,7 +84,9 @@ class NodeAssembly:
         self.partition = partition
         self._root: Path = settings.data_dir if default is None else default._root
         self.partitions: LocalPartitions = (
-            LocalPartitions(settings.data_dir) if default is None else default.partitions
+            LocalPartitions(settings.data_dir, is_first_start=local_node.is_first_start)
+            if default is None
+            else default.partitions
         )
         directory, cluster = settings.data_dir, settings.cluster
         coordinator = None

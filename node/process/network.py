@@ -32,6 +32,7 @@ class LocalNodeInfo(NamedTuple):
     bind: Address
     advertised: str  # the numeric address that others dial
     address: str  # host:port, as shown to users
+    is_first_start: bool  # it has just created or joined the cluster
 
 
 class NodeNetwork:

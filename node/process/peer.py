@@ -44,6 +44,7 @@ from node.api.tls import check_files, identity_of_certificate
 from node.coordinator.payload_validation import check_payload
 from node.errors import ThaiyyalError
 from node.features.api import Api
+from node.identity.identity import load_identity
 from node.language.steps.base import StepType
 from node.process.assembly import NodeAssembly
 from node.process.bootstrap import (
@@ -185,12 +186,12 @@ class Peer:
         host = "127.0.0.1" if cluster.host == "localhost" else cluster.host
         self.cluster_address = format_address(cluster.advertise or host, port)
         self._reason = f"starting: {'joining' if cluster.join else 'creating'} the cluster"
+        is_first_start = await asyncio.to_thread(load_identity, settings.data_dir) is None
         identity = await establish_identity(settings, address=self.cluster_address)
         self._reason = "starting: starting"
         bind = Address(await numeric_address(host), port)
-        return LocalNodeInfo(
-            identity, bind, await numeric_address(cluster.advertise or host), self.cluster_address
-        )
+        advertised = await numeric_address(cluster.advertise or host)
+        return LocalNodeInfo(identity, bind, advertised, self.cluster_address, is_first_start)
 
     def _api_parts(
         self,

@@ -31,10 +31,15 @@ STAGED: Final = "staged"
 class LocalPartitions:
     """Holds a node's copy of the directory. All partitions on the node share one instance."""
 
-    def __init__(self, data_dir: Path | None = None) -> None:
+    def __init__(self, data_dir: Path | None = None, *, is_first_start: bool = False) -> None:
         """Load the stored directory. Without `data_dir`, nothing is stored."""
         self._data_dir = data_dir
         self.directory = Directory() if data_dir is None else read_directory(data_dir)
+        has_none = data_dir is None or not (data_dir / FOLDER).exists()
+        self.was_unpartitioned = not is_first_start and (
+            has_none or bool(self.directory.deleted and not self.directory.partitions)
+        )
+        """Whether the cluster had only `default` when this node last ran. A lost or damaged copy does not say so."""
         self.staged = set() if data_dir is None else set(staged_folders(data_dir))
         """The partitions that must not start on this node, because it has a copy that will replace them."""
         self.contexts: dict[str, NodeContext] = {}
