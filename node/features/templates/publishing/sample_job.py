@@ -65,16 +65,19 @@ class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
             holder = value_at(sample, path[:-1])
             withheld.append({"place": ".".join(map(str, path)), "mask": holder[path[-1]]})
             holder[path[-1]] = None
-        if len(codec.encode(sample)) > FILE_BYTES_MAX:
-            raise TooLarge(f"a sample of execution {self.id} would exceed 1 MiB: use a smaller execution")
-        steps = sorted({run.id for run in runs})
-        return reading.encrypt(
-            ExecutionSampleView(
-                id=self.id,
-                workflow_id=x.workflow_id,
-                status=x.status,
-                sample=sample,
-                withheld=withheld,
-                steps=steps,
-            )
+        response = ExecutionSampleView(
+            id=self.id,
+            workflow_id=x.workflow_id,
+            status=x.status,
+            sample=sample,
+            withheld=withheld,
+            steps=sorted({run.id for run in runs}),
         )
+        try:
+            if len(codec.encode(sample)) <= FILE_BYTES_MAX:
+                return reading.encrypt(response)
+        except codec.CodecError as error:  # The results together exceed the size or depth of one value.
+            raise TooLarge(
+                f"cannot create a sample of execution {self.id} ({error}): use a smaller execution"
+            ) from None
+        raise TooLarge(f"a sample of execution {self.id} would exceed 1 MiB: use a smaller execution")
