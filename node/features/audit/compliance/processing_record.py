@@ -19,6 +19,7 @@ from node.cluster.classified_data import classified_data
 from node.coordinator.interface.audit import clean
 from node.coordinator.interface.resources import SHARE_SCALE, StoredVersion, StoredWorkflow
 from node.coordinator.interface.runtime import scan_in_chunks
+from node.errors import RequestInvalid
 from node.features.audit.compliance.findings import ProcessingActivity, format_duration
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
 from node.language.classification.declarations import EVERY_INPUT
@@ -83,11 +84,13 @@ class ProcessingRecordBuilder:
                 classification, inputs=classification.inputs | ({EVERY_INPUT: every} if every else {})
             )
             leader = self._leader
-            whole = (
-                await leader.definition_cache.compiled(
-                    await leader.definitions.fetch_plan(version.plan), version.plan
-                )
-            ).full_plan
+            try:
+                payload = await leader.definitions.fetch_plan(version.plan)
+                whole = (await leader.definition_cache.compiled(payload, version.plan)).full_plan
+            except RequestInvalid:  # This node has not loaded one of its step types.
+                self._left_out.add(key)
+                del self.waiting[key]
+                return
             assert whole is not None, "the language's compiler gives it"
             plan = await asyncio.to_thread(whole)
             flow = await asyncio.to_thread(classified_flow_of, plan, classification)

@@ -261,7 +261,8 @@ def _notes(gathered: ReportEvidence, tenant: str | None, *, has_processing: bool
     if state_evidence is not None and state_evidence.left_out:
         where = "the record of processing and " if has_processing else ""
         notes.append(
-            f"Omitted from {where}the personal data checks: {state_evidence.left_out} workflows with classified data."
+            f"Omitted from {where}the personal data checks: {state_evidence.left_out} workflows with classified data. "
+            "They exceed the size of a report, or use a step type that the leader has not loaded."
         )
     return notes
 

@@ -9,7 +9,9 @@ import pytest
 
 from node.features.audit.compliance.signed_files import verify_report_folder
 from node.features.audit.log.verification.export_verifier import read_authorities
+from node.identity.master_keys import VARIABLE, new_key_text
 from tests.support.nodes.cluster_process import running_cluster
+from tests.support.nodes.node_process import NodeProcess
 from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError
 
@@ -44,3 +46,22 @@ def test_a_worker_answers_and_another_leader_makes_the_same_report(tmp_path):
     assert head.cluster == report.cluster
     results = {check.id: check.result for check in report.checks}
     assert (results["three-voters"], results["own-login"]) == ("holds", "exceptions")
+
+
+def test_a_report_omits_a_workflow_whose_step_module_is_no_longer_loaded(tmp_path):
+    today = datetime.now(UTC).date()
+    step = {"id": "s", "type": "repeats", "data": {"text": "{{ inputs.iban }}"}}
+    workflow = {"language": 2, "inputs": {"iban": {"class": "payment"}}, "nodes": [step], "edges": []}
+    steps, env = "tests.process.partitions.residency_steps", {VARIABLE: new_key_text(b"k" * 32)}
+    node = NodeProcess(tmp_path, "--load", steps, env=env)
+    try:
+        node.start()
+        node.request("POST", "/v1/workflows", {"id": "pay", "workflow": workflow})
+        node.stop()
+        node.options = ()
+        node.start()
+        with node.client() as client:
+            report = client.compliance.report("gdpr", today - timedelta(days=1), today + timedelta(days=1))
+        assert any(note.startswith("Omitted") for note in report["notes"])
+    finally:
+        node.kill()
