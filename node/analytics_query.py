@@ -24,7 +24,7 @@ from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar, 
 
 from msgspec import Struct
 
-from node.json_fields import After, Count, Doc, Internal, Timestamp, schema_name
+from node.json_fields import After, Count, Doc, Internal, OmitIfEmpty, Timestamp, schema_name
 
 A = TypeVar("A")
 
@@ -50,6 +50,8 @@ class AnalyticsQuery(Struct, Generic[A], frozen=True, tag=True, tag_field="inqui
     s_max: ClassVar[float] = query_s_max
     needs_tables: ClassVar[bool] = True
     """False if the query needs only a DuckDB process and a folder. It then runs on the node that received it."""
+    is_cross_region: ClassVar[bool] = False
+    """Whether the result has only totals and names, so that it may leave the regions of a partition."""
 
     def period(self) -> tuple[float, float]:
         """Return the range of execution end times that the query covers.
@@ -105,17 +107,23 @@ class DataGap(Struct, frozen=True):
     since: Timestamp
     until: Timestamp
     why: str
+    partition: Annotated[OmitIfEmpty[str], Doc("The partition that is missing as a whole, if any.")] = ""
+    tenant: Internal[str] = ""  # one that lives in `partition`
 
     json_properties = ("text",)
 
     @property
     def text(self) -> str:
         """The reason, as a message for the user."""
-        return GAP_REASONS.get(self.why, self.why)
+        text = GAP_REASONS.get(self.why, self.why)
+        return text.format(partition=self.partition, tenant=self.tenant) if self.partition else text
 
 
 BEHIND: Final = "behind"
 OTHER_PARTITIONS: Final = "other_partitions"
+PARTITION_UNAVAILABLE: Final = "partition_unavailable"
+OUTSIDE_REGION: Final = "outside_region"
+NOT_SIMULATED: Final = "not_simulated"
 CATCHING_UP: Final = frozenset({BEHIND, "taking_over", "copying"})
 """The reasons for gaps that a voter is still filling, and that other voters may not have."""
 
@@ -127,7 +135,11 @@ GAP_REASONS = {
     "damaged": "a file was damaged, and its rows have not been restored yet",
     "unreadable": "a history record could not be converted to rows; see the node's log",
     "disk": "the executions were deleted to stay within analytics_bytes_max",
-    OTHER_PARTITIONS: "each partition has its own tables; repeat the query as a tenant of each other partition",
+    OTHER_PARTITIONS: "partition {partition} has its own tables; to query them, repeat the request as its "
+    "tenant {tenant} (THAIYYAL_TENANT, or the header X-Thaiyyal-Tenant)",
+    PARTITION_UNAVAILABLE: "partition {partition} did not respond; try again, or run `thaiyyal-node doctor`",
+    OUTSIDE_REGION: "the details of partition {partition} must stay in its regions; send the request to a node there",
+    NOT_SIMULATED: "the load of partition {partition} on the same nodes is not simulated",
 }
 
 

@@ -107,6 +107,8 @@ def _warn(text: str) -> None:
 
 def gap_text(gap: Mapping[str, str]) -> str:
     """Describe a gap's period and cause."""
+    if "partition" in gap:
+        return one_line(gap["text"])
     return one_line(
         f"executions that ended from {gap['since']} to {gap['until']} may be missing: {gap['text']}"
     )

@@ -36,7 +36,7 @@ rounds_max: Final = 10
 voter leaves.
 """
 _FORMAT: Final = "thaiyyal-analytics-1"
-_LOSS_REASONS: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable")
+_LOSS_REASONS: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable", "other_partitions")
 _PATH: Final = re.compile(
     r"\A[a-z_]{1,40}/tenant=[A-Za-z0-9._-]{1,100}/day=[0-9]{4}-[0-9]{2}-[0-9]{2}/[0-9a-f]{16}\.parquet\Z"
 )
@@ -180,9 +180,13 @@ class _SyncRun:
             )
             text = f"{self._directory} has the tables of {has}, not of {requested}; give another directory"
             raise exits.Stop(text, exits.USAGE)
-        had = {(gap["since"], gap["why"]) for gap in before.gaps}
+        had = {(gap["since"], gap["why"], gap.get("partition")) for gap in before.gaps}
         losses = _LOSS_REASONS if listed.node == before.node else (*_LOSS_REASONS, "disk")
-        gaps = [g for g in listed.gaps if g["why"] in losses and (g["since"], g["why"]) not in had]
+        gaps = [
+            g
+            for g in listed.gaps
+            if g["why"] in losses and (g["since"], g["why"], g.get("partition")) not in had
+        ]
         if listed.complete_until < before.complete_until:
             gaps += [gap for gap in listed.gaps if gap["why"] == "behind"]
         if gaps and self._known.keys() - paths and not self._options.accepts_gaps:

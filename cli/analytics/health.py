@@ -60,7 +60,9 @@ async def gather(client: Client) -> AnalyticsHealth:
         voters = ()
     try:
         async with asyncio.timeout(_SLOS_TIMEOUT_S):
-            return AnalyticsHealth(voters, (await _fetch_slos(client, all_tenants=bool(voters)))["items"])
+            page = await _fetch_slos(client, all_tenants=bool(voters))
+        missing = "; ".join(gap["text"] for gap in page["gaps"] if "partition" in gap)
+        return AnalyticsHealth(voters, page["items"], slo_error=missing)
     except TimeoutError:
         return AnalyticsHealth(voters, slo_error=f"the SLOs were not evaluated within {_SLOS_TIMEOUT_S:g} s")
     except ApiError as error:
@@ -157,8 +159,13 @@ def check_voters(
     )
 
 
+def voter_name(voter: JsonObject) -> str:
+    """Return a voter's ID, with the partition of its tables unless that is `default`."""
+    return f"{voter['node']} (partition {voter['partition']})" if "partition" in voter else str(voter["node"])
+
+
 def _check_voter(voter: JsonObject, now: datetime) -> list[HealthFinding]:
-    node, problem = voter["node"], one_line(voter["problem"] or "")
+    node, problem = voter_name(voter), one_line(voter["problem"] or "")
     if not voter["is_heard"]:
         advice = "Other voters serve queries meanwhile. If the node is running, check its log."
         return [
@@ -206,7 +213,7 @@ def _check_gaps(voters: Sequence[JsonObject], now: datetime, all_gaps: bool) -> 
     for voter in voters:
         for gap in voter["gaps"]:
             if all_gaps or gap["why"] != "damaged":  # Damaged files have their own finding.
-                by_reason[gap["why"]].setdefault(gap_text(gap), (gap, []))[1].append(voter["node"])
+                by_reason[gap["why"]].setdefault(gap_text(gap), (gap, []))[1].append(voter_name(voter))
     found = []
     for why, gaps in by_reason.items():
         newest_first = sorted(gaps.values(), key=lambda each: each[0]["until"], reverse=True)

@@ -266,7 +266,7 @@ def show_dashboard_command(
             _print_panel(panel, result)
     good = [result for result in results if isinstance(result, Rows)]
     if good:
-        gaps = {(gap["since"], gap["why"]): gap for result in good for gap in result.gaps}
+        gaps = {(gap["since"], gap["text"]): gap for result in good for gap in result.gaps}
         print_freshness(min(result.complete_until for result in good), list(gaps.values()), as_json=as_json)
         warn_of_withheld(each for result in good for each in result.withheld)
     return exits.OK if len(good) == len(results) else exits.NOT_OK

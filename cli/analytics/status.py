@@ -9,7 +9,7 @@ import click
 
 from cli.analytics.common import call_analytics
 from cli.analytics.formatting import NO_VALUE, minute_text, print_list
-from cli.analytics.health import check_voters
+from cli.analytics.health import check_voters, voter_name
 from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, note, print_json, size_text
 from thaiyyal.api.analytics.queries import JsonObject
@@ -37,9 +37,9 @@ def status_command(addresses: list[str], as_json: bool) -> None:
 
 def _row(voter: JsonObject) -> tuple[str, ...]:
     if not voter["is_heard"]:
-        return voter["node"], "no answer", *[NO_VALUE] * 4
+        return voter_name(voter), "no answer", *[NO_VALUE] * 4
     return (
-        voter["node"],
+        voter_name(voter),
         age_text(voter["complete_until"]),
         str(voter["executions"]),
         str(voter["untaken"]),

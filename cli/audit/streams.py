@@ -244,7 +244,11 @@ def describe_stream_problems(stream: Stream) -> list[str]:
         lines.append(
             f"the receiver rejected {_records(stream['refused_total'])}: {more}{named}; {refused[-1]['why']}"
         )
-    if stream["gone"]:
+    elif stream["refused_total"]:  # Another partition has the details.
+        lines.append(f"the receiver rejected {_records(stream['refused_total'])}")
+    if stream["gone_total"] and not stream["gone"]:
+        lines.append(f"lost before they were sent: {_records(stream['gone_total'])}")
+    elif stream["gone"]:
         lines.append(
             f"lost before they were sent: {_records(stream['gone_total'])}, {_ranges(stream['gone'])}"
         )

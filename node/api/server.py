@@ -261,7 +261,7 @@ class ChangeRequestHandler(Protocol):
         ...
 
     async def pass_on(self, login: AuthenticatedIdentity) -> None:
-        """Report an SSO login to the leader. This never raises."""
+        """Report an SSO login to the leader of every partition. This never raises."""
         ...
 
 
@@ -310,7 +310,7 @@ class ApiServer:
         self.change_requests = change_requests
         self._activity = CallerActivityRecorder(node.report_call)
         self.guard = RequestGuard(
-            node, self.routing, self.rate_limiter, self._origins, self._record_login, self._report_sso_login
+            node, self.routing, self.rate_limiter, self._origins, self._record_login, self.report_sso_login
         )
         self._singletons: dict[type, Any] = {}
 
@@ -580,11 +580,11 @@ class ApiServer:
             self._origins.check_origin(request.headers)
         return route, parameters
 
-    def _report_sso_login(self, login: AuthenticatedIdentity) -> None:
+    def report_sso_login(self, login: AuthenticatedIdentity) -> None:
         """Report a login to every partition, because the user may have lost a role in any of them."""
-        for server in self.routing.servers.values():
-            if server.change_requests is not None and server.change_requests.is_news(login):
-                self.run(server.change_requests.pass_on(login), name="api.login_seen")
+        handler = self.routing.default.change_requests
+        if handler is not None and handler.is_news(login):
+            self.run(handler.pass_on(login), name="api.login_seen")
 
     def _record_login(self, caller: Caller) -> None:
         """Record a login in the partition of its tenant, if this node runs it."""

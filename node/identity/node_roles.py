@@ -103,6 +103,8 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.analytics.admit": _ANY,
     "call.analytics.ask": _ANY,
     "call.analytics.standing": _ANY,
+    "call.analytics.statuses": _ANY,
+    "call.analytics.totals": _ANY,
     "call.analytics.follow_logs": _ANY,
     # Requests that could admit a node or export all data are not accepted from workers.
     "call.admin.create_token": _VOTER,
@@ -143,6 +145,8 @@ RELAYED_FOR_WORKERS: Final = frozenset(
     {
         "admin.close_audit_log",
         "admin.partition_health",
+        "analytics.statuses",
+        "analytics.totals",
         "packages.release",
         "partitions.move_inspect",
         "partitions.move_recover",
@@ -152,7 +156,8 @@ RELAYED_FOR_WORKERS: Final = frozenset(
 )
 """The methods that a voter passes on to a partition's leader for a worker (node/cluster/partitions/calls.py).
 
-The leader sees the voter as the sender, so their handlers must depend on neither the sender's ID nor its role.
+The leader sees the voter as the sender, so their handlers must depend on neither the sender's ID nor its role. Queries
+with `is_cross_region` are passed on too.
 """
 
 

@@ -36,7 +36,7 @@ from node.cluster.vault_rows import ROWS
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
-from node.features import background_services, schema
+from node.features import background_services, leader_request_types, schema
 from node.identity.authority import fingerprint
 from node.identity.chain_signatures import signer_of
 from node.identity.join_messages import CA_PATH, JOIN_PATH
@@ -202,7 +202,7 @@ class NodeAssembly:
             replica_reads={ROWS: self.vault.rows_here, LOOKUP: self.payloads.serve_lookup},
         )
         if default is None:
-            self.context.partition_calls.serve_relays(self.context)
+            self.context.partition_calls.serve_relays(self.context, leader_request_types())
         for name, kind in background_services():
             if default is not None and kind.is_cluster_wide:
                 self.background[name] = default.background[name]

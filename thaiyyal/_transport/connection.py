@@ -40,6 +40,8 @@ from thaiyyal.files import File, from_json, to_json
 
 log = logging.getLogger("thaiyyal.connection")
 
+_PARTITION_WARNING_S: Final = 60.0
+
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
 # Larger responses are not read. An execution result has at most 64 MiB.
 _response_bytes_max: Final = 256 * 1024 * 1024
@@ -129,6 +131,7 @@ class ClusterConnection:
         )
         self._failover = RegionFailover(rest_s=self._retry.cooldown_s, look_s=self._retry.failback_interval_s)
         self._tenant_region = TenantRegion()
+        self._partitions_warned_at: dict[str, float] = {}  # by path
         self._home_probe: asyncio.Task[None] | None = None
         self._is_multi_region: bool | None = None  # None until a node has responded
         self._liveness = HostLivenessMonitor(
@@ -295,6 +298,8 @@ class ClusterConnection:
                 raise
             else:
                 self._record_response(address, candidates)
+                if type(result) is dict and "unavailable_partitions" in result:
+                    self._warn_of_partitions(path, result["unavailable_partitions"])
                 return result
             await asyncio.sleep(delay)
 
@@ -311,6 +316,18 @@ class ClusterConnection:
         """Return whether the address could fail with its whole region, and there is another one to try."""
         is_multi_region = self._is_multi_region if self._is_multi_region is not None else not waits
         return is_multi_region and self._addresses.all != (address,)
+
+    def _warn_of_partitions(self, path: str, names: Sequence[str]) -> None:
+        """Log that a response lacks some partitions. A program that polls gets one warning per minute."""
+        now, warned_at = time.monotonic(), self._partitions_warned_at.get(path)
+        if warned_at is None or now - warned_at > _PARTITION_WARNING_S:
+            self._partitions_warned_at[path] = now
+            log.warning(
+                "the result of %s is incomplete, because these partitions did not respond: %s; try again, or run "
+                "`thaiyyal-node doctor`",
+                path,
+                ", ".join(names),
+            )
 
     def _record_response(self, address: str, candidates: FailoverCandidates) -> None:
         if address in self._addresses.all:

@@ -2,21 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, TypeVar
 
+import msgspec
+from msgspec.structs import replace
+
 from node.analytics_query import (
+    OTHER_PARTITIONS,
+    PARTITION_UNAVAILABLE,
     AnalyticsQuery,
     AnalyticsResult,
+    DataGap,
+    Freshness,
     TenantScope,
+    result_type_of,
 )
 from node.api.server import Call
+from node.caller import DEFAULT_TENANT
 from node.cluster.background import BackgroundService
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.errors import Forbidden
 
 A = TypeVar("A")
 
 ANALYTICS_PROBLEMS: Final = (400, 413, 429, 503, 507)
 """The error statuses of a route that queries the tables."""
+TOTALS_METHOD: Final = "analytics.totals"
+"""Runs a query with `is_cross_region` on all tenants of a partition, for a node that does not run the partition."""
+_TOTALS_EXTRA_S: Final = 15.0
 
 
 class AnalyticsQueryService(BackgroundService):
@@ -45,3 +59,37 @@ async def query_analytics(
     return await call.node.service(AnalyticsQueryService).run_query(
         query, tenant_scope_of(call, all_tenants=all_tenants)
     )
+
+
+async def query_partition_analytics(call: Call, name: str, query: AnalyticsQuery[A]) -> AnalyticsResult[A]:
+    """Run a query on all tenants of a partition. Use this inside `gather_partitions` (partitions.py).
+
+    If this node does not run the partition, the query needs `is_cross_region`.
+    """
+    scope = tenant_scope_of(call, all_tenants=True)
+    if (server := call.server.routing.servers.get(name)) is not None:
+        return await server.node.service(AnalyticsQueryService).run_query(query, scope)
+    response = await call.node.partitions.default_context().partition_calls.call(
+        name, TOTALS_METHOD, msgspec.msgpack.encode(query), timeout_s=query.s_max + _TOTALS_EXTRA_S
+    )
+    value, freshness = msgspec.msgpack.decode(response, type=tuple[msgspec.Raw, Freshness])
+    return AnalyticsResult(msgspec.msgpack.decode(value, type=result_type_of(type(query))), freshness)
+
+
+def merge_freshness(parts: Iterable[Freshness], missing: Iterable[str] = ()) -> Freshness:
+    """Return the freshness of a result from several partitions, with a gap for each `missing` one."""
+    first, *_ = known = list(parts)
+    until = min(each.complete_until for each in known)
+    gaps = [gap for each in known for gap in each.gaps]
+    gaps += [DataGap(0.0, until, PARTITION_UNAVAILABLE, name) for name in missing]
+    return replace(first, complete_until=until, gaps=tuple(dict.fromkeys(gaps)))
+
+
+def with_other_partitions(call: Call, freshness: Freshness, why: str = OTHER_PARTITIONS) -> Freshness:
+    """Add a gap for each other partition that has tenants, to a result that covers only the call's partition."""
+    tenants = {DEFAULT_PARTITION: DEFAULT_TENANT}
+    for tenant, placement in call.node.partitions.directory.tenants.items():
+        tenants.setdefault(placement.partition, tenant)
+    tenants.pop(call.node.partition.name, None)
+    gaps = [DataGap(0.0, freshness.complete_until, why, *each) for each in sorted(tenants.items())]
+    return replace(freshness, gaps=(*freshness.gaps, *gaps))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Collection
 from typing import Annotated, Final, Generic, NamedTuple
 
 from msgspec.structs import replace
@@ -11,7 +12,7 @@ from node.api.server import Call
 from node.caller import ANY_EPOCH, acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import A, Query
-from node.errors import NotFound, NotLeader, RequestInvalid, Unavailable
+from node.errors import NotFound, NotLeader, OutcomeUnknown, Overloaded, Unavailable
 from node.json_fields import Doc, OmitIfEmpty
 
 RESPONSE_S: Final = 5.0
@@ -41,6 +42,7 @@ async def query_partitions(call: Call, query: Query[A], *, tenant: str | None = 
     """Run a query as the caller in every partition, or only in that of `tenant`.
 
     The results leave the partitions' regions, so use this only for totals and names, never for a tenant's values.
+    Set `is_cross_region` on the query, so that it also works on a worker in another region.
     """
     directory, own = call.node.partitions.directory, call.node.partition.name
     names = [DEFAULT_PARTITION, *directory.partitions]
@@ -48,23 +50,35 @@ async def query_partitions(call: Call, query: Query[A], *, tenant: str | None = 
         names = [own if tenant == call.caller.tenant else directory.placement_of(tenant).partition]
     if names == [own]:
         return PartitionResults({own: await call.call_leader(query)}, {})
-    default = call.node.partitions.default_context()
+    results = await gather_partitions(call, names, lambda name: query_partition(call, name, query))
+    if not results.found:
+        results.complete()
+    return results
+
+
+async def query_partition(call: Call, name: str, query: Query[A]) -> A:
+    """Run a query on one partition's leader. Use this inside `gather_partitions`."""
+    calls = call.node.partitions.default_context().partition_calls
+    return await calls.query(name, query, timeout_s=RESPONSE_S)
+
+
+async def gather_partitions(
+    call: Call, names: Collection[str], fetch: Callable[[str], Awaitable[A]]
+) -> PartitionResults[A]:
+    """Run `fetch` for several partitions at once, as a caller whom each of them serves."""
+    if not call.node.partitions.directory.partitions:
+        return PartitionResults({name: await fetch(name) for name in names}, {})
     found: dict[str, A] = {}
     problems: dict[str, str] = {}
 
     async def run(name: str) -> None:
         try:
-            found[name] = await default.partition_calls.query(name, query, timeout_s=RESPONSE_S)
-        except (Unavailable, NotLeader, NotFound) as error:
-            problems[name] = error.message
-        except RequestInvalid as error:
-            if error.detail_code != "role_forbidden":  # A worker cannot reach partitions in other regions.
-                raise
+            found[name] = await fetch(name)
+        except (Unavailable, NotLeader, NotFound, OutcomeUnknown, Overloaded) as error:
             problems[name] = error.message
 
     with acting_as(replace(call.caller, epoch=ANY_EPOCH)):
         await asyncio.gather(*map(run, names))
-    results = PartitionResults({name: found[name] for name in names if name in found}, problems)
-    if not found:
-        results.complete()
-    return results
+    return PartitionResults(
+        {name: found[name] for name in names if name in found}, dict(sorted(problems.items()))
+    )

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct
 from msgspec.structs import replace
 
 from node.caller import ANY_EPOCH, acting_as, current_caller
@@ -21,7 +21,15 @@ from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partiti
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
 from node.cluster.rpc.leader_client import LeaderClient
-from node.cluster.rpc.queries import A, Query, response_decoder, to_wire_form
+from node.cluster.rpc.queries import (
+    A,
+    Query,
+    RequestType,
+    group_by_method,
+    request_decoder,
+    response_decoder,
+    to_wire_form,
+)
 from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 from node.identity.node_roles import RELAYED_FOR_WORKERS, role_forbidden_error
 from node.sites import site_of
@@ -119,12 +127,21 @@ class PartitionCalls:
 
         await asyncio.gather(*map(update, self._partitions.directory.partitions))
 
-    def serve_relays(self, default: NodeContext) -> None:
+    def serve_relays(self, default: NodeContext, request_types: Iterable[RequestType]) -> None:
         """Pass on the requests of nodes that do not run a partition."""
+        cross_region = group_by_method(
+            kind for kind in request_types if issubclass(kind, Query) and kind.is_cross_region
+        )
+
+        def is_for_workers(request: _Relayed) -> bool:
+            if request.method in cross_region:
+                with suppress(DecodeError):  # Other queries share the method.
+                    return request_decoder(cross_region[request.method])(request.payload).is_cross_region
+            return request.method in RELAYED_FOR_WORKERS
 
         async def relay(sender: str, payload: bytes) -> bytes:
             request, role = wire.decoded(payload, _Relayed), default.calls.role_of(sender)
-            if role == "worker" and request.method not in RELAYED_FOR_WORKERS:
+            if role == "worker" and not is_for_workers(request):
                 raise role_forbidden_error(default.node_id, request.method, role)
             return await self._call_here(request)
 

@@ -72,6 +72,8 @@ class Query(Struct, Generic[A], frozen=True, array_like=True):
     """Whether any replica can execute the query, for routes with region-local reads
     (node/features/regions/local_reads/router.py).
     """
+    is_cross_region: ClassVar[bool] = False
+    """Whether the response has only totals and names, so that a worker outside the partition's regions may get it."""
     read_as: ClassVar[Any] = None
     """The type to decode the response as, if it may have more fields than the declared type."""
 

@@ -5,28 +5,32 @@ The sub-packages define the other routes.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, msgpack
+from msgspec.structs import replace
 
 from node.analytics_query import DataGap, Freshness
+from node.api.partition_routing import PARTITION_HEADER
 from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     query_analytics,
     tenant_scope_of,
+    with_other_partitions,
 )
+from node.api.shared.partitions import RESPONSE_S, UnavailablePartitions, gather_partitions
 from node.authorization.permissions import Permission
-from node.errors import ThaiyyalError
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.features.analytics import api_helpers, limits
 from node.features.analytics.analytics_queries import ListAnalyticsWorkflows, Params, Select, WorkflowExtent
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.exchange.api import delete_log, export, get_file, get_files, get_logs, put_log  # noqa: F401
 from node.features.analytics.insights.api import get_anomalies, get_comparison, get_paths, get_time  # noqa: F401
-from node.features.analytics.query_router import AnalyticsQueryRouter
+from node.features.analytics.query_executor import VoterTableStatus
+from node.features.analytics.query_router import STATUSES_METHOD, VoterStatuses
 from node.features.analytics.saved_queries.api import (  # noqa: F401
     delete_dashboard,
     delete_saved_query,
@@ -41,7 +45,7 @@ from node.features.analytics.schema import TABLES, TableSchema
 from node.features.analytics.slos.api import delete_slo, get_slo, list_slos, put_slo  # noqa: F401
 from node.features.analytics.sql_response import SqlResponse
 from node.features.analytics.store.catalog import DamagedFile
-from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, Timestamp, from_fields
+from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, OmitIfEmpty, Timestamp, from_fields
 
 TAG: Final = api_helpers.TAG
 TAG_ABOUT: Final = "Query finished executions as tables: SQL, time breakdowns, paths, SLOs and exports."
@@ -80,6 +84,14 @@ class VoterStatus(Struct, frozen=True, kw_only=True):
     bytes: Count = 0
     bytes_max: Count = 0
     damaged: Sequence[DamagedFile] = ()
+    partition: Annotated[OmitIfEmpty[str], Doc("The partition of the tables. Absent for `default`.")] = ""
+
+
+class AnalyticsStatus(Struct, frozen=True):
+    """The status of the tables on each voter of each partition."""
+
+    voters: list[VoterStatus]
+    unavailable_partitions: UnavailablePartitions = ()
 
 
 @Route(
@@ -99,6 +111,8 @@ async def run_sql(call: Call) -> SqlResponse:
     body = await call.read(SqlBody)
     select = Select(body.sql.removeprefix("\ufeff"), params=body.params)
     found = await tables_of(call).run_query(select, tenant_scope_of(call, all_tenants=body.all_tenants))
+    if body.all_tenants:
+        found = replace(found, freshness=with_other_partitions(call, found.freshness))
     return SqlResponse.of(found)
 
 
@@ -130,16 +144,31 @@ async def get_workflows(call: Call) -> AnalyticsWorkflows:
     scope="partition",
     problems=(400, 503),
 )
-async def get_status(call: Call) -> Annotated[list[VoterStatus], Envelope("AnalyticsStatus", "voters")]:
+async def get_status(call: Call) -> AnalyticsStatus:
     """Get the status of each voter's tables: freshness, size, gaps and quarantined files."""
     call.query()
-    tables = tables_of(call)
-    return await asyncio.gather(*[_voter_status(tables, voter) for voter in await tables.voters()])
+    own, partitions = call.node.partition.name, call.node.partitions
+
+    async def fetch(name: str) -> VoterStatuses:
+        if name == own:
+            return await tables_of(call).fetch_statuses()
+        calls = partitions.default_context().partition_calls
+        response = await calls.call(name, STATUSES_METHOD, b"", timeout_s=RESPONSE_S)
+        return msgpack.decode(response, type=VoterStatuses)
+
+    others = () if call.request.headers.get(PARTITION_HEADER) else partitions.directory.partitions
+    found, problems = await gather_partitions(call, [own, *others], fetch)
+    voters = [
+        _voter_status("" if name == DEFAULT_PARTITION else name, *each)
+        for name, statuses in found.items()
+        for each in statuses.items()
+    ]
+    return AnalyticsStatus(voters, tuple(problems))
 
 
-async def _voter_status(tables: AnalyticsQueryRouter, voter: str) -> VoterStatus:
-    try:
-        found = await tables.fetch_status(voter)
-    except ThaiyyalError as error:
-        return VoterStatus(node=voter, problem=error.message)
-    return from_fields(VoterStatus, found, found.freshness, is_heard=True, damaged=found.damages)
+def _voter_status(partition: str, voter: str, found: VoterTableStatus | str) -> VoterStatus:
+    if isinstance(found, str):
+        return VoterStatus(node=voter, problem=found, partition=partition)
+    return from_fields(
+        VoterStatus, found, found.freshness, is_heard=True, damaged=found.damages, partition=partition
+    )

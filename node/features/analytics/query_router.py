@@ -12,18 +12,16 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
-from msgspec.structs import replace
 
 from node.analytics_query import (
     BEHIND,
-    OTHER_PARTITIONS,
     AnalyticsQuery,
     AnalyticsResult,
-    DataGap,
     Freshness,
     TenantScope,
     result_type_of,
 )
+from node.api.shared.analytics import TOTALS_METHOD
 from node.cluster.background import NodeContext
 from node.errors import OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
@@ -46,6 +44,9 @@ from node.features.analytics.store.parts import FOLDER
 A = TypeVar("A")
 
 QUERY_METHOD: Final = "analytics.ask"
+STATUSES_METHOD: Final = "analytics.statuses"
+VoterStatuses = dict[str, VoterTableStatus | str]
+"""The status of each voter's tables, or the reason why the voter did not respond."""
 OUTPUT_FILE: Final = "out"
 """The name of a file that a query can write to its working folder. It is sent after the result."""
 _CHUNK_BYTES: Final = 256 * 1024
@@ -92,6 +93,8 @@ class AnalyticsQueryRouter:
                 node, coordinator, self.ingestion, self.replicator, self.readers
             )
             node.calls.serve_stream(QUERY_METHOD, self._on_query)
+            node.calls.serve(TOTALS_METHOD, self._on_totals)
+            node.calls.serve(STATUSES_METHOD, self._on_statuses)
 
     async def run_query(
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
@@ -132,7 +135,7 @@ class AnalyticsQueryRouter:
         for voter, only_if_current in attempts():
             chunks = self._chunks(voter, _QueryRequest(encoded, scope, only_if_current), query.s_max)
             try:
-                return self._with_partition_gap(await _read_response(chunks, query), scope), chunks
+                return await _read_response(chunks, query), chunks
             except TablesNotCurrent as declined:
                 await chunks.aclose()
                 lagging.append(declined.freshness)
@@ -145,17 +148,6 @@ class AnalyticsQueryRouter:
                     f"voter {voter} does not support analytics; upgrade it" if is_older else error.message
                 )
         raise failure
-
-    def _with_partition_gap(self, result: AnalyticsResult[A], scope: TenantScope) -> AnalyticsResult[A]:
-        """Mark a query of all tenants as incomplete if some tenants live in other partitions."""
-        own, placements = self.node.partition, self.node.partitions.directory.tenants.values()
-        if scope.tenant is not None or not (
-            own.number or any(each.partition != own.name for each in placements)
-        ):
-            return result
-        freshness = result.freshness
-        gap = DataGap(0.0, freshness.complete_until, OTHER_PARTITIONS)
-        return AnalyticsResult(result.value, replace(freshness, gaps=(*freshness.gaps, gap)))
 
     async def run_local_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query for this voter's own background work on its local tables, even if they are incomplete."""
@@ -185,6 +177,27 @@ class AnalyticsQueryRouter:
         """Return the status of a voter's tables. Raises ThaiyyalError."""
         response = await self.node.calls.call(voter, TABLE_STATUS_METHOD, b"", timeout_s=_STATUS_TIMEOUT_S)
         return msgspec.msgpack.decode(response, type=VoterTableStatus)
+
+    async def fetch_statuses(self) -> VoterStatuses:
+        """Return the status of every voter's tables."""
+
+        async def fetch(voter: str) -> tuple[str, VoterTableStatus | str]:
+            try:
+                return voter, await self.fetch_status(voter)
+            except ThaiyyalError as error:
+                return voter, error.message
+
+        return dict(await asyncio.gather(*map(fetch, await self.voters())))
+
+    async def _on_statuses(self, caller: str, payload: bytes) -> bytes:
+        return msgspec.msgpack.encode(await self.fetch_statuses())
+
+    async def _on_totals(self, caller: str, payload: bytes) -> bytes:
+        query = decode_analytics_query(Raw(payload))
+        if not query.is_cross_region:
+            raise RequestInvalid(f"the result of {type(query).__name__} must stay in the partition's regions")
+        result = await self.run_query(query, TenantScope(None))
+        return msgspec.msgpack.encode((result.value, result.freshness))
 
     async def _voters_by_preference(self) -> list[str]:
         node, voters = self.node, await self.voters()

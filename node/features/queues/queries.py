@@ -28,6 +28,7 @@ class ListQueues(Query[list[QueueView]], frozen=True):
 
     method = "engine.queues"
     allowed_callers = "any node"
+    is_cross_region = True
     read_as = list[QueueViewInRegions]
 
     async def execute(self, leader: Coordinator) -> list[QueueView]:
@@ -39,6 +40,7 @@ class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
 
     method = "engine.demand"
     allowed_callers = "any node"
+    is_cross_region = True
     read_as = list[QueueDemandInRegions]
     is_bare = True
     queue: str | None = None
@@ -54,6 +56,7 @@ class GetPoolDemand(Query[PoolDemand], frozen=True):
 
     method = "engine.work"
     allowed_callers = "any node"
+    is_cross_region = True
 
     async def execute(self, leader: Coordinator) -> PoolDemand:
         _check_demand_known(leader)

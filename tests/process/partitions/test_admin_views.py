@@ -125,10 +125,12 @@ def test_the_cost_export_has_the_total_of_the_report(node):
     assert reported == exported
 
 
-def test_a_query_of_all_tenants_says_that_it_covers_one_partition(node):
-    def gaps(all_tenants):
+def test_a_query_of_all_tenants_names_the_partitions_that_it_lacks(node):
+    def gaps(tenant, all_tenants):
         body = {"sql": "SELECT count(*) FROM executions", "all_tenants": all_tenants}
-        return [gap["why"] for gap in node.request("POST", "/v1/analytics/sql", body)["gaps"]]
+        found = request(node, "POST", "/v1/analytics/sql", body, tenant=tenant)[1]["gaps"]
+        return [gap["partition"] for gap in found if gap["why"] == "other_partitions"]
 
-    assert "other_partitions" in gaps(True)
-    assert "other_partitions" not in gaps(False)
+    assert (gaps("home", True), gaps("shop", True), gaps("home", False)) == (["eu"], ["default"], [])
+    warning = run_cli("analytics", "sql", "SELECT 1", "--all-tenants", node=node, timeout_s=120).stderr
+    assert {"eu", "shop"} <= set(warning.split())

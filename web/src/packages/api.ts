@@ -48,6 +48,7 @@ export interface PackageDetails extends Package {
   wheels: { file: string; sha256: string; bytes: number; license: string }[]
   needed_by: { tenant: string; kind: string; name: string }[]
   needed_total: number
+  unavailable_partitions?: string[]
 }
 
 /** Fetch all package versions, sorted by name and then newest first. They always fit in one response. */

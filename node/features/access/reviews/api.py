@@ -21,6 +21,7 @@ from node.api.responses.problems import invalid_value
 from node.api.responses.replies import AnyReply, as_json
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.access import ALL
 from node.coordinator.interface.approvals import login_of
@@ -30,6 +31,7 @@ from node.features.access.reviews.entries import AccessReviewEntry, deny_all_pol
 from node.features.access.reviews.queries import (
     FindReviewEntries,
     GetPoliciesForReview,
+    ListOtherTenants,
     ListReviewEntries,
     RecordReviewDecisions,
 )
@@ -97,6 +99,7 @@ class Review(Struct, frozen=True):
     ]
     other_tenants: Annotated[Sequence[str], Doc("The other tenants, each of which has a separate review.")]
     cursor: str | None
+    unavailable_partitions: UnavailablePartitions = ()
 
 
 @Route("GET /v1/access/review", "listReview", Permission.ACCESS, problems=(400, 409, 503), is_dry_run=True)
@@ -105,7 +108,14 @@ async def list_review(call: Call, *, limit: Limit = 500, cursor: Cursor = None) 
     _check_feature_level(call)
     found = await call.call_leader(ListReviewEntries((cursor or "")[:300], limit))
     entries = [EntryResponse.of(entry, login_of(call.caller.subject)) for entry in found.entries]
-    return Review(call.caller.tenant, entries, found.is_whole, found.other_tenants, found.cursor)
+    others, unavailable = set(found.other_tenants), tuple[str, ...]()
+    if call.caller.everywhere and call.node.partitions.directory.partitions:
+        results = await query_partitions(call, ListOtherTenants())
+        others.update(*results.found.values())
+        unavailable = tuple(results.problems)
+    return Review(
+        call.caller.tenant, entries, found.is_whole, sorted(others)[:1000], found.cursor, unavailable
+    )
 
 
 @Route("POST /v1/access/review", "answerReview", Permission.ACCESS, problems=VALIDATED_UPDATE_PROBLEMS)

@@ -109,6 +109,15 @@ class GetPoliciesForReview(Query[PolicyText], frozen=True, tag=3):
         return leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
 
 
+class ListOtherTenants(Query[list[str]], frozen=True, tag=4):
+    """List the other tenants that have tokens, or that have policies or grants in this partition."""
+
+    method = "engine.reviews"
+
+    async def execute(self, leader: Coordinator) -> list[str]:
+        return _other_tenants(leader, _caller())
+
+
 class RecordReviewDecisions(Mutation[None], frozen=True, tag=241):
     """Record the same decision for several entries. A retry after an in-doubt write may audit them twice."""
 

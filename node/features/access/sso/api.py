@@ -209,6 +209,7 @@ def _redirect_uri(call: Call) -> str:
 
 def _complete_login(call: Call, login: OidcLogin) -> Login:
     _audit(call, login.grants, DONE)
+    call.server.report_sso_login(login.grants)
     return from_fields(Login, login, subject=login.grants.subject)
 
 
@@ -219,6 +220,7 @@ def _audit_refusals(call: Call) -> Iterator[None]:
         yield
     except NoRoleAssigned as error:
         set_caller(_caller(call, error.identity))
+        call.server.report_sso_login(error.identity)
         raise
     except ApiError as error:
         if error.api_code == "login_expired":

@@ -36,6 +36,7 @@ class ListQuotas(Query[dict[str, Quota]], frozen=True, tag=2):
 
     method = "engine.tokens"
     allowed_callers = "any node"
+    is_cross_region = True
 
     async def execute(self, leader: Coordinator) -> dict[str, Quota]:
         return dict(leader.state.access.quotas)

@@ -29,6 +29,7 @@ from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     tenant_scope_of,
+    with_other_partitions,
 )
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
@@ -410,7 +411,8 @@ async def get_files(
         for part in found.value
         for file in part.files
     ]
-    return AnalyticsFiles(tables.node.cluster_id, rows.tenant, files, found.freshness)
+    freshness = with_other_partitions(call, found.freshness) if all_tenants else found.freshness
+    return AnalyticsFiles(tables.node.cluster_id, rows.tenant, files, freshness)
 
 
 def _not_empty(text: str) -> str:

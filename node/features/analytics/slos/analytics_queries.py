@@ -50,6 +50,7 @@ class CountSloOutcomes(AnalyticsQuery[list[SloCountResult]], frozen=True, tag="C
     Executions that were running at `applied` and overdue at `now` are excluded, because the caller has counted them.
     """
 
+    is_cross_region = True
     wanted: list[SloCountRequest]
     applied: float
     now: float

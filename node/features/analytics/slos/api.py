@@ -21,8 +21,11 @@ from node.api.router import Route
 from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
+    merge_freshness,
+    query_partition_analytics,
     tenant_scope_of,
 )
+from node.api.shared.partitions import gather_partitions, query_partition, query_partitions
 from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.errors import ThaiyyalError
@@ -90,12 +93,47 @@ async def list_slos(
     owner = tenant_scope_of(call, all_tenants=all_tenants)
     tenant, _, name = (cursor or "")[:500].rpartition("/")
     call.check_level(ANALYTICS_LEVEL, "goals")
-    found = await call.call_leader(ListSlos(owner.tenant, (tenant, name), limit + 1))
+    query = ListSlos(owner.tenant, (tenant, name), limit + 1)
+    if all_tenants and call.node.partitions.directory.partitions:
+        return await _list_in_all_partitions(call, query, limit)
+    found = await call.call_leader(query)
     page = replace(found, slos=found.slos[:limit])
     statuses, freshness = await _compute_statuses(call, page, owner)
     items = [SloView.of(*each, status) for each, status in zip(page.slos, statuses, strict=True)]
     cursor = "/".join(page.slos[-1][0]) if len(found.slos) > limit else None
     return SloPage(items, cursor, freshness)
+
+
+async def _list_in_all_partitions(call: Call, query: ListSlos, limit: int) -> SloPage:
+    snapshots, problems = await query_partitions(call, query)
+    homes: dict[TenantNameKey, str] = {}
+    for name, snapshot in snapshots.items():
+        for key, _ in snapshot.slos:  # Two partitions have it during a move.
+            if key not in homes or call.node.partitions.directory.placement_of(key[0]).partition == name:
+                homes[key] = name
+    page = dict(sorted(homes.items())[:limit])
+
+    async def evaluate(name: str) -> tuple[list[SloView], Freshness]:
+        slos, now = [each for each in snapshots[name].slos if page.get(each[0]) == name], snapshots[name].now
+        if not slos:
+            return [], Freshness(tables_of(call).node.node_id, now)
+        requests = [build_count_request(key[0], slo.terms, now) for key, slo in slos]
+        late = await query_partition(call, name, CountOverdue(requests, now))
+        ended = await query_partition_analytics(call, name, CountSloOutcomes(requests, late.applied, now))
+        counted = zip(slos, ended.value, late.counted, strict=True)
+        views = [
+            SloView.of(key, slo, build_slo_status(slo.terms, done, live))
+            for (key, slo), done, live in counted
+        ]
+        return views, ended.freshness
+
+    results = await gather_partitions(call, snapshots, evaluate)
+    found = (results.found or results.complete()).values()
+    return SloPage(
+        sorted((view for views, _ in found for view in views), key=lambda view: (view.tenant, view.name)),
+        "/".join(max(page)) if len(homes) > limit else None,
+        merge_freshness((freshness for _, freshness in found), problems | results.problems),
+    )
 
 
 @Route(

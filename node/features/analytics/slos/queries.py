@@ -70,6 +70,7 @@ class ListSlos(Query[SloSnapshot], frozen=True, tag=2):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
     tenant: str | None
     after: TenantNameKey
     limit: int
@@ -92,6 +93,7 @@ class CountOverdue(Query[OverdueCounts], frozen=True, tag=3):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
     wanted: list[SloCountRequest]
     now: float
 

@@ -35,6 +35,7 @@ from node.coordinator.interface.authorization import LoginClaims
 from node.coordinator.interface.leader import Coordinator
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body, protect_call
+from node.features.approvals.change_requests.partition_logins import PartitionLoginReporter
 from node.features.approvals.change_requests.queries import (
     EndChangeRequestMutation,
     GetApprovedChangeRequest,
@@ -87,6 +88,7 @@ class ChangeRequestService(BackgroundService):
         self._api: CallReplayer | None = None
         self._loop = asyncio.get_running_loop()
         self._reported_logins: dict[str, tuple[AuthenticatedIdentity, float]] = {}
+        self._partition_logins = PartitionLoginReporter()
 
     def open(self, api: CallReplayer) -> None:
         """Attach the API server that executes approved calls."""
@@ -258,6 +260,12 @@ class ChangeRequestService(BackgroundService):
         return f"void: {reason}"
 
     async def run(self) -> None:
+        """Run the background tasks until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._partition_logins.run(), name="logins")
+            await self._finish_approved()
+
+    async def _finish_approved(self) -> None:
         """While leading, execute approved calls that were left unfinished, and erase the keys of ended ones."""
         while True:
             await until_beat(POLL_S)
@@ -301,12 +309,13 @@ class ChangeRequestService(BackgroundService):
         return True
 
     async def pass_on(self, login: AuthenticatedIdentity) -> None:
-        """Report a login's roles and groups to the leader."""
+        """Report a login's roles and groups to the leader of every partition."""
+        claims = LoginClaims(login.subject, login.roles, login.groups, login.issued_at)
+        if self._api is not None:
+            self._partition_logins.add(self._api.node.partitions, claims)
         try:
             async with asyncio.timeout(POLL_S):
-                await self._call_leader(
-                    ReportLogin(LoginClaims(login.subject, login.roles, login.groups, login.issued_at))
-                )
+                await self._call_leader(ReportLogin(claims))
         except (ThaiyyalError, TimeoutError):
             # retry sooner, on the user's next call
             self._reported_logins[login.subject] = (

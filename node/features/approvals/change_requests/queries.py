@@ -28,7 +28,7 @@ from node.coordinator.interface.access import (
 from node.coordinator.interface.authorization import LoginClaims, may_create_tokens
 from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.extensions import ValueProtection
-from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
+from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge, WrongPartition
 from node.features.approvals.change_requests.label_moves import (
     LabelMovePreview,
     preview_label_move,
@@ -451,10 +451,23 @@ class ReportLogin(Mutation[None], frozen=True, tag=160):
         for (tenant, number), before in leader.state.requests.logins_of(subject):
             now = logins.with_latest_claims(before)
             if replace(now, issued_at=before.issued_at) != before:
-                with suppress(Conflict, NotFound):  # the request ended meanwhile
+                with suppress(Conflict, NotFound, WrongPartition):  # it has ended, or its tenant is moving
                     await leader.commands.propose(
                         RefreshRequestLogin(tenant, number, now), size=len(repr(now))
                     )
+
+
+class ReportLoginsToPartition(Query[None], frozen=True):
+    """Executes `ReportLogin` for several users. This is a query because only those can be relayed to other regions."""
+
+    method = "engine.logins"
+    allowed_callers = "any node"
+    is_cross_region = True
+    logins: list[LoginClaims]
+
+    async def execute(self, leader: Coordinator) -> None:
+        for login in self.logins:
+            await ReportLogin(login).execute(leader, False)
 
 
 class ListUnexecutedChangeRequests(Query[list[tuple[str, int]]], frozen=True, tag=4):

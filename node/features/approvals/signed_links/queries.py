@@ -39,6 +39,7 @@ class FindLinkTenant(Query[str], frozen=True):
 
     method = "engine.link_tenant"
     allowed_callers = "any node"
+    is_cross_region = True
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> str:

@@ -20,7 +20,7 @@ from node.api.openapi.schema import (
 from node.api.requests.query_parameters import Limit, Parse, parse_integer
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import ApiError
-from node.api.responses.replies import AnyReply, Reply, StreamReply
+from node.api.responses.replies import AnyReply, Reply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
@@ -140,11 +140,14 @@ async def export(
     """Export the audit log as hash-chained JSON lines, signed at both ends.
 
     Records are ordered oldest first. An interrupted export has no closing seal. Use `thaiyyal-node audit verify` to
-    verify an export offline.
+    verify an export offline. The header `X-Thaiyyal-Other-Partitions` names the partitions that have further records;
+    pass each as `partition`.
     """
     audit_filter = AuditFilter(tenant=_visible_tenant(call, tenant), since=since, until=until)
     return await _stream_export(
-        await chain_leader(call, partition, audit_filter.tenant), ExportAudit(audit_filter)
+        await chain_leader(call, partition, audit_filter.tenant),
+        ExportAudit(audit_filter),
+        other_partitions(call, partition, audit_filter.tenant),
     )
 
 
@@ -171,7 +174,14 @@ async def get_status(call: Call, *, partition: ChainPartition = "") -> AuditStat
     problems=(400, 404, 409, 503),
     is_audited=True,
 )
-async def prove(call: Call, *, partition: ChainPartition = "") -> AnyReply:
+async def prove(
+    call: Call,
+    *,
+    partition: ChainPartition = "",
+    tenant: Annotated[
+        str | None, Doc("Use the audit log of the partition in which this tenant lives.")
+    ] = None,
+) -> AnyReply:
     """Get a proof that one record is in the audit log.
 
     The proof reveals no other record. Use `thaiyyal-node audit verify` to verify it offline.
@@ -180,7 +190,7 @@ async def prove(call: Call, *, partition: ChainPartition = "") -> AnyReply:
     number = call.parameters["number"]
     if not (number.isascii() and number.isdigit() and len(number) < 19):
         raise ApiError("not_found", f"there is no record {number[:100]!r}: records are numbered from 1")
-    call_leader = await chain_leader(call, partition, None)
+    call_leader = await chain_leader(call, partition, _visible_tenant(call, tenant))
     return Reply(await call_leader(ProveAuditRecord(int(number), _visible_tenant(call, None))) + b"\n")
 
 
@@ -221,10 +231,13 @@ async def export_history(call: Call) -> AnyReply:
     return await _stream_export(call.call_leader, ExportHistory(await execution_id_of(call)))
 
 
-async def _stream_export(call_leader: LeaderCaller, export_query: ExportAudit | ExportHistory) -> AnyReply:
+async def _stream_export(
+    call_leader: LeaderCaller, export_query: ExportAudit | ExportHistory, others: tuple[str, ...] = ()
+) -> AnyReply:
     chunks = stream_export(call_leader, export_query)
     first = await anext(chunks)  # Until streaming starts, a failure can still become an error response.
-    return StreamReply(_prepend(first, chunks), content_type="application/x-ndjson")
+    headers = header_lines({"X-Thaiyyal-Other-Partitions": ", ".join(others)} if others else {})
+    return StreamReply(_prepend(first, chunks), content_type="application/x-ndjson", headers=headers)
 
 
 async def _prepend(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

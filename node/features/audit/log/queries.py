@@ -207,6 +207,7 @@ class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
 
     method = "engine.audit"
     allowed_callers = "any node"
+    is_cross_region = True
     is_whole: bool
 
     async def execute(self, leader: Coordinator) -> AuditStatus:
@@ -229,6 +230,7 @@ class FinalizePartitionSegment(Query[SegmentStatement], frozen=True, tag=20):
 
     method = "engine.audit"
     allowed_callers = "any node"
+    is_cross_region = True
 
     async def execute(self, leader: Coordinator) -> SegmentStatement:
         return await FinalizeAuditSegment().execute(leader, False)

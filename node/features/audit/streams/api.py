@@ -10,6 +10,7 @@ import re
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
@@ -18,25 +19,33 @@ from node.api.openapi.schema import (
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import (
+    UnavailablePartitions,
+    gather_partitions,
+    query_partition,
+    query_partitions,
+)
 from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import A, Mutation, Query
 from node.coordinator.interface.audit import CLUSTER
-from node.errors import Conflict
+from node.errors import Conflict, NotFound
 from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.streams.destinations import parse_destination
+from node.features.audit.streams.partitions import merge_streams
 from node.features.audit.streams.queries import (
     DeleteAuditStreamRequest,
     GetAuditStream,
     ListAuditStreams,
+    ListPartitionStreams,
     PauseAuditStreamRequest,
     PutAuditStreamRequest,
 )
 from node.features.audit.streams.source import backlog_per_s_max
-from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey
+from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey, unknown_stream_message
 from node.features.audit.streams.views import StreamView
-from node.json_fields import Doc, Envelope
+from node.json_fields import Doc
 
 TAG: Final = "audit"
 
@@ -51,8 +60,14 @@ _Of = Annotated[
     str | None,
     Doc("The tenant that owns the stream. Only an admin of all tenants can specify another tenant."),
 ]
-AuditStreams = Annotated[list[StreamView], Envelope("AuditStreams", "streams")]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,100}$(?!\n)")]
+
+
+class AuditStreams(Struct, frozen=True):
+    """A list of audit streams."""
+
+    streams: list[StreamView]
+    unavailable_partitions: UnavailablePartitions = ()
 
 
 class StreamBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"form": "as"}):
@@ -88,13 +103,31 @@ async def list_streams(call: Call, *, of: _Of = None) -> AuditStreams:
     An admin of all tenants sees all streams.
     """
     owner = _owner(call, of)
-    return [] if _is_level_too_low(call) else await _call_leader(call, of, ListAuditStreams(owner or None))
+    if _is_level_too_low(call):
+        return AuditStreams([])
+    directory = call.node.partitions.directory
+    if owner == CLUSTER and directory.partitions:
+        found, problems = await query_partitions(call, ListPartitionStreams())
+        return AuditStreams(merge_streams(found, directory), tuple(problems))
+    return AuditStreams(await _call_leader(call, of, ListAuditStreams(owner or None)))
 
 
 @Route("GET /v1/audit/streams/{name}", "getAuditStream", Permission.AUDIT, problems=(400, 404, 409, 503))
 async def get_stream(call: Call, *, of: _Of = None) -> StreamView:
     """Get an audit stream, including its backlog and undelivered records."""
-    return await _call_leader(call, of, GetAuditStream(*_key(call, of)))
+    key, directory = _key(call, of), call.node.partitions.directory
+    if key[0] != CLUSTER or not directory.partitions:
+        return await _call_leader(call, of, GetAuditStream(*key))
+    names = [DEFAULT_PARTITION, *(name for name, each in directory.partitions.items() if not each.within)]
+    results = await gather_partitions(
+        call, names, lambda name: query_partition(call, name, ListPartitionStreams())
+    )
+    found = results.found if DEFAULT_PARTITION in results.found else results.complete()
+    for view in merge_streams(found, directory):
+        if (view.owner, view.name) == key:
+            missing = [f"partition {name} did not respond" for name in results.problems]
+            return replace(view, problem="; ".join(filter(None, [view.problem, *missing])))
+    raise NotFound(unknown_stream_message(key))
 
 
 @Route(

@@ -11,6 +11,7 @@ from node.caller import current_caller
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound, RequestInvalid
 from node.feature_levels import AUDIT_LOG_LEVEL
+from node.features.audit.log.maintenance import get_audit_maintenance
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams import state
 from node.features.audit.streams.background import get_stream_manager
@@ -44,6 +45,23 @@ class GetAuditStream(Query[StreamView], frozen=True, tag=2):
 
     async def execute(self, leader: Coordinator) -> StreamView:
         return await _view(leader, (self.owner, self.name))
+
+
+class ListPartitionStreams(Query[list[StreamView]], frozen=True, tag=3):
+    """List a partition's streams for any region. A receiver's error may quote a record, so it stays in its regions."""
+
+    method = "engine.audit_streams"
+    allowed_callers = "any node"
+    is_cross_region = True
+
+    async def execute(self, leader: Coordinator) -> list[StreamView]:
+        views = await get_stream_manager(leader).views(lambda key: True)
+        if not get_audit_maintenance(leader).node.partition.within:
+            return views
+        text = (
+            "`thaiyyal-node audit streams show` has the details, which must stay in the partition's regions"
+        )
+        return [replace(view, problem=view.problem and text, refused=()) for view in views]
 
 
 class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):

@@ -77,6 +77,7 @@ class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
     tenant: str | None
     after: BudgetKey
     limit: int

@@ -12,14 +12,14 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from node.analytics_query import OTHER_PARTITIONS, Freshness
+from node.analytics_query import OUTSIDE_REGION, PARTITION_UNAVAILABLE, DataGap, Freshness
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
+from node.api.shared.analytics import ANALYTICS_PROBLEMS, merge_freshness, query_analytics, tenant_scope_of
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, acting_as
@@ -30,7 +30,7 @@ from node.features.cost.calendar_days import day_text, parse_day, parse_month
 from node.features.cost.money import DIGITS, format_fixed_point, round_preserving_sum
 from node.features.cost.pricing import HOUR_S, BillLine
 from node.features.cost.report import focus
-from node.features.cost.report.aggregation import CostGrouping, CostReportLine, CostTotals, allocate_cost
+from node.features.cost.report.aggregation import CostGrouping, CostReportLine, allocate_cost
 from node.features.cost.report.analytics_queries import SplitCharges
 from node.features.cost.report.partitions import merge_bill_lines, merge_reports
 from node.features.cost.report.queries import CostReport, CostScope, GetCost, GetCostLines, GetCostPeriod
@@ -133,15 +133,15 @@ async def get_cost(
     (by, tag), scope = _parse_grouping(grouping), _parse_scope(call, selection)
     call.check_level(COST_LEVEL, "cost reports")
     texts = (await query_partitions(call, GetCost(scope, by, limit), tenant=scope.tenant)).complete()
-    reports, tables = {}, None
+    reports, tables = {}, list[Freshness]()
     for partition, text in texts.items():
         report = reports[partition] = msgspec.json.decode(text, type=CostReport)
         if report.charges:
             since = max(report.period.since, report.period.kept_since)
             split_query = SplitCharges(report.charges, since, by, tag, limit)
-            lines, freshness = await _split(call, partition, split_query, scope, report.totals)
+            lines, freshness = await _split(call, partition, split_query, scope, report)
             report.sums[:0] = lines
-            tables = tables or freshness
+            tables.append(freshness)
     report = merge_reports(reports, limit)
     period, sums = report.period, report.sums
     sums.sort(key=lambda each: each.day or 0)
@@ -158,26 +158,27 @@ async def get_cost(
         ],
         total=_total(report, format_fixed_point(sum(shown), digits)),
         unpriced=_unpriced(report),
-        tables=tables,
+        tables=merge_freshness(tables) if tables else None,
     )
 
 
 async def _split(
-    call: Call, partition: str, query: SplitCharges, scope: CostScope, totals: CostTotals
-) -> tuple[list[CostReportLine], Freshness | None]:
+    call: Call, partition: str, query: SplitCharges, scope: CostScope, report: CostReport
+) -> tuple[list[CostReportLine], Freshness]:
     """Split a partition's cost with its analytics tables, which only nodes in the partition's regions can read."""
-    amount, server = totals.whole - totals.idle, call.server.routing.servers.get(partition)
+    amount, server = report.totals.whole - report.totals.idle, call.server.routing.servers.get(partition)
     if server is None:
-        return [CostReportLine("not_in_tables", amount)], None
+        node, now = call.node.partitions.default_context(), report.period.as_of
+        known = call.node.partitions.directory.partitions.get(partition)
+        why = OUTSIDE_REGION if known and not known.allows(node.site.region) else PARTITION_UNAVAILABLE
+        gap = DataGap(0.0, now, why, partition)
+        return [CostReportLine("not_in_tables", amount)], Freshness(node.node_id, now, (gap,))
     caller = call.caller if server is call.server else replace(call.caller, epoch=ANY_EPOCH)
     with acting_as(caller):
         found = await query_analytics(
             dataclasses.replace(call, server=server), query, all_tenants=scope.tenant != caller.tenant
         )
-    gaps = tuple(
-        gap for gap in found.freshness.gaps if gap.why != OTHER_PARTITIONS
-    )  # The report has them all.
-    return allocate_cost(amount, found.value, by_tag=query.by == "tag"), replace(found.freshness, gaps=gaps)
+    return allocate_cost(amount, found.value, by_tag=query.by == "tag"), found.freshness
 
 
 @Route(

@@ -92,6 +92,7 @@ class GetCost(Query[str], frozen=True, tag=3):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
     scope: CostScope
     by: CostGrouping
     limit: int
@@ -128,6 +129,7 @@ class GetCostLines(Query[tuple[str, list[str]]], frozen=True, tag=4):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
     scope: CostScope
 
     async def execute(self, leader: Coordinator) -> tuple[str, list[str]]:

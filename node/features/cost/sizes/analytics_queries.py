@@ -107,6 +107,7 @@ class MeasureLoad(AnalyticsQuery[dict[str, NodeClassLoad]], frozen=True):
     zero values.
     """
 
+    is_cross_region = True
     has: dict[str, dict[str, float]]
     since: float
 

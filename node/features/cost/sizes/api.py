@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Annotated, Any
 
 from msgspec import Struct
@@ -9,9 +10,16 @@ from msgspec import Struct
 from node.analytics_query import Freshness
 from node.api.router import Route
 from node.api.server import Call
-from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics, tenant_scope_of
+from node.api.shared.analytics import (
+    ANALYTICS_PROBLEMS,
+    merge_freshness,
+    query_analytics,
+    query_partition_analytics,
+    tenant_scope_of,
+)
+from node.api.shared.partitions import gather_partitions, query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.interface.usage import DAY_S, add_quantities
 from node.feature_levels import COST_LEVEL
 from node.features.cost.right_sizing import advice as steps
 from node.features.cost.right_sizing.measurement import MeasuredStepUsage, UsageDistribution
@@ -137,14 +145,23 @@ async def get_node_sizes(call: Call) -> CostNodeSizes:
     call.query()
     tenant_scope_of(call, all_tenants=True)
     call.check_level(COST_LEVEL, "sizes")
-    snapshot = await call.call_leader(GetNodeClassPools())
-    capacities = {kind: pool.smallest for kind, pool in snapshot.pools.items()}
-    found = await query_analytics(call, MeasureLoad(capacities, snapshot.since), all_tenants=True)
+    snapshots, problems = await query_partitions(call, GetNodeClassPools())
+    snapshot, *others = snapshots.values()
+    pools = snapshot.pools
+    for other in others:
+        for kind in other.pools.keys() & pools.keys():
+            add_quantities(pools[kind].occupied, other.pools[kind].occupied)
+    query = MeasureLoad({kind: pool.smallest for kind, pool in pools.items()}, snapshot.since)
+    results = await gather_partitions(
+        call, snapshots, lambda name: query_partition_analytics(call, name, query)
+    )
+    found, missing = (results.found or results.complete()).values(), problems | results.problems
     kinds = [
-        _class_size(kind, snapshot.pools[kind], found.value.get(kind, NodeClassLoad()))
-        for kind in sorted(capacities)
+        _class_size(kind, pools[kind], [each.value[kind] for each in found if kind in each.value], missing)
+        for kind in sorted(pools)
     ]
-    return CostNodeSizes(since=snapshot.since, kinds=kinds, freshness=found.freshness)
+    freshness = merge_freshness((each.freshness for each in found), missing)
+    return CostNodeSizes(since=snapshot.since, kinds=kinds, freshness=freshness)
 
 
 def _step_size(step: steps.StepResourceRequest, needs: MeasuredStepUsage) -> StepSize:
@@ -173,8 +190,17 @@ def _need(distribution: UsageDistribution, digits: int | None) -> MeasuredNeed:
     return MeasuredNeed(p99=p99, is_more=distribution.is_more, highest=highest)
 
 
-def _class_size(kind: str, pool: nodes.NodeClassPool, load: NodeClassLoad) -> NodeClassSize:
+def _class_size(
+    kind: str, pool: nodes.NodeClassPool, loads: list[NodeClassLoad], missing: Collection[str]
+) -> NodeClassSize:
+    load = nodes.combine_loads(loads)
     advice = nodes.advise_pool_size(pool, load)
+    if missing:
+        advice = nodes.PoolSizeAdvice(
+            "incomplete", [f"the load of these partitions is unknown: {', '.join(missing)}"]
+        )
+    elif len(loads) > 1:
+        advice.why.append(f"the loads of {len(loads)} partitions are added, as if their peaks coincided")
     return NodeClassSize(
         kind=kind,
         nodes=len(pool.nodes),

@@ -69,6 +69,19 @@ class PoolSizeAdvice(Struct, frozen=True):
     nodes: int | None = None
 
 
+def combine_loads(loads: list[NodeClassLoad]) -> NodeClassLoad:
+    """Return the load of several partitions. Their peaks may not coincide, so it errs toward more nodes."""
+    names = {name for load in loads for name in load.largest}
+    return NodeClassLoad(
+        sum(load.attempts for load in loads),
+        math.fsum(load.slot_s for load in loads),
+        math.fsum(load.cpu_s for load in loads),
+        math.fsum(load.usual for load in loads),
+        math.fsum(load.peak for load in loads),
+        {name: max(load.largest.get(name, 0.0) for load in loads) for name in names},
+    )
+
+
 def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice:
     """Recommend a number of nodes. `load` must be measured in nodes of the size `pool.smallest`."""
     if load.attempts < ATTEMPTS_MIN and pool.days < _WEEK_DAYS:

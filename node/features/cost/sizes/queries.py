@@ -84,6 +84,7 @@ class GetNodeClassPools(Query[NodeClassPools], frozen=True, tag=2):
 
     method = _METHOD
     allowed_callers = "any node"
+    is_cross_region = True
 
     async def execute(self, leader: Coordinator) -> NodeClassPools:
         leader.authorizer.check(CLUSTER, also=Permission.CLUSTER)

@@ -22,6 +22,7 @@ class ListBlockers(Query[Blockers], frozen=True):
 
     method = "engine.blockers"
     allowed_callers = "any node"
+    is_cross_region = True
 
     async def execute(self, leader: Coordinator) -> Blockers:
         report = BlockerReport(leader)

@@ -96,6 +96,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
 
     method = "engine.insight"
     allowed_callers = "any node"
+    is_cross_region = True
     is_near = True
     by: GroupBy = "workflow"
     since: int | None = None

@@ -13,7 +13,7 @@ import msgspec
 from graphql import GraphQLArgument, GraphQLBoolean, GraphQLField, GraphQLList, GraphQLNonNull, GraphQLString
 
 from node.features.graphql.resolver import limits, names
-from node.features.graphql.resolver.failures import Json, too_large
+from node.features.graphql.resolver.failures import GraphqlFailure, Json, too_large
 from node.features.graphql.resolver.fields import (
     FieldResolver,
     ResolverContext,
@@ -167,7 +167,16 @@ class ApiOperation:
         if [each.get("type") for each in properties.values()] == ["array"]:
             [(prop, items)] = properties.items()
             type_name = name if name.endswith("s") else name + names.pascal(prop)
-            return self._types.output(items, type_name, prop), lambda answer: answer[prop]
+
+            def unwrap(response: Json) -> Any:
+                if self.is_query and (missing := response.get("unavailable_partitions")):
+                    text = f"the list would be incomplete: these partitions did not respond: {', '.join(missing)}"
+                    raise GraphqlFailure(
+                        "unavailable", text, f"`{self._route}` returns the rest.", status=503
+                    )
+                return response[prop]
+
+            return self._types.output(items, type_name, prop), unwrap
         return self._types.output(schema, f"{names.pascal(self.name)}Answer"), lambda answer: answer
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
+from functools import reduce
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -16,18 +18,21 @@ from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.router import Route
 from node.api.server import Call
+from node.api.shared.partitions import gather_partitions, query_partition
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.api.signatures import Response
-from node.authorization.permissions import Permission
+from node.authorization.permissions import Permission, permits
 from node.cluster.package_cache import package_not_found
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.payloads.sources import FileSource
 from node.coordinator.interface.audit import CLUSTER
 from node.disk import sha256_of
-from node.errors import Conflict, TooLarge
+from node.errors import Conflict, NotFound, TooLarge
 from node.features.integrations.packages.background import PackageService
 from node.features.integrations.packages.queries import (
     GetPackageDependents,
     GetPackageStatus,
+    PackageDependents,
     RemovePackageMutation,
 )
 from node.features.integrations.packages.removal import release_in_other_partitions
@@ -228,7 +233,17 @@ async def package_details(call: Call, pin: str) -> PackageResponse:
         await call.call_leader(GetPackageStatus([pin])),
     )
     package = PackageResponse.of(row, installed, nodes[pin], call.caller)
-    return replace(package, details=PackageDetails.of(row, installed, dependents))
+
+    async def dependents_in(name: str) -> PackageDependents:
+        with suppress(NotFound):  # The partition has not copied the package yet.
+            return await query_partition(call, name, GetPackageDependents(pin))
+        return PackageDependents([], 0)
+
+    names = {DEFAULT_PARTITION, *call.node.partitions.directory.partitions} - {call.node.partition.name}
+    is_admin = permits(call.caller, Permission.CLUSTER_ADMIN)
+    found, problems = await gather_partitions(call, sorted(names) if is_admin else (), dependents_in)
+    details = PackageDetails.of(row, installed, reduce(PackageDependents.plus, found.values(), dependents))
+    return replace(package, details=replace(details, unavailable_partitions=tuple(problems)))
 
 
 def _canonical_version(version: str) -> str:

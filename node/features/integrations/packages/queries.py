@@ -48,6 +48,10 @@ class PackageDependents(Struct, frozen=True, array_like=True):
     first: list[tuple[str, str, str]]
     total: int
 
+    def plus(self, other: PackageDependents) -> PackageDependents:
+        """Add the dependents in another partition."""
+        return PackageDependents([*self.first, *other.first][:_DEPENDENTS_MAX], self.total + other.total)
+
 
 class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, tag=3):
     """Returns the state of each pin on every node."""
@@ -71,6 +75,7 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
 
     method = "engine.packages"
     allowed_callers = "any node"
+    is_cross_region = True
     pin: str
 
     async def execute(self, leader: Coordinator) -> PackageDependents:

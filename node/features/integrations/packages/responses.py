@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.openapi.schema import Json
+from node.api.shared.partitions import UnavailablePartitions
 from node.authorization.permissions import Permission, permits
 from node.caller import Caller
 from node.coordinator.interface.resources import KINDS, PackageCatalog, StoredPackage, Wheel
@@ -77,6 +78,7 @@ class PackageDetails(Struct, frozen=True):
     needed_by: list[PackageDependent]
     needed_total: Count
     lock: Annotated[str, Doc("A pylock.toml.")]
+    unavailable_partitions: UnavailablePartitions = ()
 
     @classmethod
     def of(

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from node.analytics_query import AnalyticsResult, TenantScope
+from node.analytics_query import NOT_SIMULATED, AnalyticsResult, TenantScope
 from node.api.server import Call
-from node.api.shared.analytics import AnalyticsQueryService, query_analytics
+from node.api.shared.analytics import AnalyticsQueryService, query_analytics, with_other_partitions
 from node.caller import acting_as
 from node.features.optimizer.simulation.analytics_queries import (
     ReadBackgroundWork,
@@ -57,4 +57,5 @@ async def run_simulation(
     )
     response = await query_analytics(call, query)
     gaps = response.freshness.gaps or background.freshness.gaps  # Different voters may have responded.
-    return AnalyticsResult(response.value, replace(response.freshness, gaps=gaps))
+    freshness = with_other_partitions(call, replace(response.freshness, gaps=gaps), NOT_SIMULATED)
+    return AnalyticsResult(response.value, freshness)

@@ -2,9 +2,9 @@
 
 import type { ReactNode } from "react"
 import { apiPath, send } from "../../api"
-import { ago, formatUtcTime, pluralize } from "../../format"
+import { ago, formatUtcTime, pluralize, sentence } from "../../format"
 import { useNow } from "../../live"
-import { Dialog, Empty, ProblemNote } from "../../components/basics"
+import { Dialog, Empty, ProblemNote, renderInlineCode } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { href, updateQueryParams } from "../../route"
 import { IfPermitted } from "../../session"
@@ -39,7 +39,9 @@ export const DataGapWarning = ({ of: { gaps, withheld = [] } }: { of: DataComple
       {gaps.map((gap, place) => (
         <li key={place}>
           <b>This result is incomplete.</b>{" "}
-          {`Executions that ended ${periodText(gap)} may be missing: ${gap.text}.`}
+          {gap.partition
+            ? renderInlineCode(sentence(gap.text))
+            : `Executions that ended ${periodText(gap)} may be missing: ${gap.text}.`}
         </li>
       ))}
       {withheld.map(({ text }) => (

@@ -4,7 +4,7 @@ import type { Json } from "../../api"
 
 export interface DataCompleteness {
   complete_until: string
-  gaps: { since: string; until: string; why: string; text: string }[]
+  gaps: { since: string; until: string; why: string; text: string; partition?: string }[]
   /** Only SQL queries and exports have this field. */
   withheld?: { workflow: string; name: string; executions: number; text: string }[]
 }

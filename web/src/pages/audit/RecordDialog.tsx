@@ -7,20 +7,26 @@ import { formatUtcTime } from "../../format"
 import { describeOperation } from "../../operationNames"
 import { useQuery } from "../../live"
 import { runWithToast, Dialog, Fact, ProblemNote } from "../../components/basics"
-import { href, updateQueryParams } from "../../route"
+import { href, updateQueryParams, useRoute } from "../../route"
 import type { AuditStatus } from "./Archive"
 import { Outcome, Target } from "./Records"
 import type { AuditSearchResult } from "./search"
 
 export function RecordDialog({ number, status }: { number: number; status: AuditStatus | undefined }) {
-  const { data, error } = useQuery<AuditSearchResult>(`/v1/audit?limit=1&cursor=${number + 1}`, {
-    live: false,
-  })
+  const tenant = useRoute().query.get("tenant") // Its partition has its own record numbers.
+  const scope = tenant ? `${new URLSearchParams({ tenant })}` : ""
+  const { data, error } = useQuery<AuditSearchResult>(
+    `/v1/audit?limit=1&cursor=${number + 1}${scope && `&${scope}`}`,
+    {
+      live: false,
+    },
+  )
   const record = data?.records.find((one) => one.number === number)
   const isGone = status?.gone.some(([first, last]) => first <= number && number <= last)
   const name = `proof-${number}.json`
   const download = async () => {
-    const proof = await (await apiFetch(apiPath("audit", "records", `${number}`, "proof"))).arrayBuffer()
+    const path = apiPath("audit", "records", `${number}`, "proof")
+    const proof = await (await apiFetch(scope ? `${path}?${scope}` : path)).arrayBuffer()
     save({ name, content: () => new Uint8Array(proof) })
   }
   return (

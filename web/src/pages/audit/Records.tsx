@@ -56,6 +56,12 @@ export function Records({ gone }: { gone: RecordRange[] }) {
         </label>
       </div>
       <ProblemNote problem={error} />
+      {found?.other_partitions && (
+        <p className="note wait" role="status">
+          These partitions have their own audit logs, which are not shown: {found.other_partitions.join(", ")}
+          . Switch to one of their tenants, or run <code>thaiyyal-node audit list --partition NAME</code>.
+        </p>
+      )}
       {records.length > 0 ? (
         <Table
           key={filter}

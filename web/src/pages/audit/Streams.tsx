@@ -13,6 +13,7 @@ import {
   ProblemNote,
   StatusMark,
 } from "../../components/basics"
+import { type PartialView, UnavailablePartitions } from "../../components/UnavailablePartitions"
 import { IfPermitted } from "../../session"
 import { MetricList } from "./Archive"
 import { type RecordRange, formatRanges, RecordLink } from "./components"
@@ -39,11 +40,12 @@ export interface AuditStream {
   gone_total: number
 }
 
-export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] }>) {
+export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] } & PartialView>) {
   const [isCreating, setCreating] = useState(false)
   return (
     <>
       <ProblemNote problem={error} />
+      <UnavailablePartitions of={data} />
       {data?.streams.length === 0 && (
         <Empty title="No audit streams">
           <p>

@@ -30,6 +30,7 @@ export interface AuditRecord {
 export interface AuditSearchResult {
   records: AuditRecord[]
   cursor: string | null
+  other_partitions?: string[]
 }
 
 const FIRST_PAGE = 200
@@ -85,7 +86,7 @@ export function useAuditSearch(filter: string) {
         while (wantsMore() || (wantsNewer() && performance.now() >= renewsAt)) {
           if (found?.cursor && wantsMore()) {
             const older = await page({ limit: `${NEXT_PAGE}`, cursor: found.cursor })
-            found = { records: [...found.records, ...older.records], cursor: older.cursor }
+            found = { ...found, records: [...found.records, ...older.records], cursor: older.cursor }
           } else {
             isStale = false
             await renew()

@@ -7,6 +7,7 @@ import { apiPath, post } from "../../api"
 import { ago, count, duration, ms, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { runWithToast, Empty, ProblemNote, StatusMark } from "../../components/basics"
+import { type PartialView, UnavailablePartitions } from "../../components/UnavailablePartitions"
 import { href } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
 import { Blockers } from "./Blockers"
@@ -90,11 +91,11 @@ function useRates(queues: Queue[] | undefined): Map<string, number> {
 }
 
 function Queues() {
-  const { data, error, reload } = useQuery<{ queues: Queue[] }>("/v1/queues")
+  const { data, error, reload } = useQuery<{ queues: Queue[] } & PartialView>("/v1/queues")
   const rates = useRates(data?.queues)
   const now = useNow(1000)
   if (error && !data) return <ProblemNote problem={error} />
-  if (data && !data.queues.length)
+  if (data && !data.queues.length && !data.unavailable_partitions)
     return (
       <Empty title="No active queues">
         <p>A queue appears here when it has tasks, is paused, or is named by a worker.</p>
@@ -107,6 +108,7 @@ function Queues() {
     )
   return (
     <div className="cards">
+      <UnavailablePartitions of={data} />
       {data?.queues.map((queue) => {
         const isPaused = queue.paused_since !== null
         const togglePause = () =>

@@ -20,6 +20,7 @@ import {
 } from "../../../components/basics"
 import { CheckField } from "../../../components/fields/SimpleFields"
 import { Form } from "../../../components/Form"
+import { UnavailablePartitions } from "../../../components/UnavailablePartitions"
 import { go, href, useRoute } from "../../../route"
 import { IfPermitted, nameOf, usePermission, useSession } from "../../../session"
 import { PackageReference } from "./PackageReference"
@@ -108,6 +109,7 @@ export function PackagePage({ name }: { name: string }) {
         </section>
         <section className="card" aria-label="Used by">
           <h2>Used by</h2>
+          <UnavailablePartitions of={data} />
           {data.needed_total ? (
             <Dependents of={data} />
           ) : (
