@@ -95,8 +95,8 @@ class Settings:
     """Frame size limit assumed for peers. Batches of outgoing Raft messages are split at half this size."""
     apply_slice_s: float = 0.005
     """Time spent applying entries before yielding to the event loop."""
-    apply_bytes_max: int = 4 * 1024 * 1024
-    """Maximum payload read from the log at once to be applied."""
+    apply_bytes_max: int = 128 * 1024
+    """Maximum payload that is read from the log and applied before `apply_slice_s` is checked."""
     read_timeout_s: float = 2.0
     """Time limit for the leader to confirm a read. The read then fails with `Unavailable`."""
     stall_s: float = 0.2

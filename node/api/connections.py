@@ -17,9 +17,11 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, InvalidURLError, LineTooLong
 from aiohttp.web_protocol import RequestHandler
 
+from node.api.requests.request import ApiRequest
 from node.api.responses.problems import PROBLEM_TYPE, ApiError, problem_reply
 from node.api.responses.replies import Reply, header_lines
 from node.errors import Overloaded, ThaiyyalError
+from node.worker.shared_limit import SharedCount
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +37,21 @@ def error_reply(error: ThaiyyalError, request_id: str) -> Reply:
     return Reply(body, status=status, content_type=PROBLEM_TYPE, headers=header_lines(headers))
 
 
+def count_connection(request: ApiRequest, connections: SharedCount, connections_max: int) -> None:
+    """Count a request's connection towards a partition, until it closes or is used for another partition.
+
+    Raises `Overloaded` if the partition has used up its part of the limit. The connection is then closed.
+    """
+    connection = cast(_Connection, request.protocol)
+    if connection.counted_in is connections or connection.transport is None:
+        return
+    if connections.used >= (part := connections.part_of(connections_max)):
+        request.is_last = True
+        text = f"all {part} connections of the tenant's partition are in use (limit: connections_max)"
+        raise Overloaded(text, limit="connections_max")
+    connection.count_in(connections)
+
+
 class HttpServer(web.Server):
     """Hands each request to `serve`."""
 
@@ -43,7 +60,7 @@ class HttpServer(web.Server):
         serve: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
         request_type: type[web.BaseRequest],
         *,
-        connections_max: int,
+        connections_max: Callable[[], int],
         idle_timeout_s: float,
         request_line_bytes_max: int,
         header_bytes_max: int,
@@ -70,8 +87,8 @@ class HttpServer(web.Server):
         """The headers that every response has, including the errors that this module sends."""
 
     def __call__(self) -> RequestHandler:
-        if len(self._connections) >= self._connections_max:
-            return cast(RequestHandler, _RefusingProtocol(self._connections_max, self.common_lines))
+        if len(self._connections) >= (connections_max := self._connections_max()):
+            return cast(RequestHandler, _RefusingProtocol(connections_max, self.common_lines))
         return _Connection(
             self,
             loop=self._api_loop,
@@ -88,7 +105,14 @@ class HttpServer(web.Server):
 class _Connection(RequestHandler):
     """Handles one client connection, and limits the size of each request head."""
 
-    __slots__ = ("_common_lines", "_has_paused", "_head_bytes", "_head_bytes_max", "_is_refused")
+    __slots__ = (
+        "_common_lines",
+        "_has_paused",
+        "_head_bytes",
+        "_head_bytes_max",
+        "_is_refused",
+        "counted_in",
+    )
 
     def __init__(self, server: HttpServer, **others: Any) -> None:
         super().__init__(server, **others)
@@ -96,6 +120,20 @@ class _Connection(RequestHandler):
         self._common_lines = server.common_lines
         self._head_bytes_max = server.head_bytes_max
         self._is_refused = self._has_paused = False
+        self.counted_in: SharedCount | None = None
+
+    def count_in(self, connections: SharedCount | None) -> None:
+        """Move this connection to another partition's count, or to none."""
+        if self.counted_in is not None:
+            self.counted_in.used -= 1
+        if connections is not None:
+            connections.used += 1
+        self.counted_in = connections
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Stop counting the connection."""
+        self.count_in(None)
+        super().connection_lost(exc)
 
     def pause_reading(self) -> None:
         """Stop reading, because a large body fills the buffer."""

@@ -19,7 +19,6 @@ class RequestCounters:
     def __init__(self) -> None:
         self.by_route: dict[tuple[str, int], int] = {}
         self.durations: dict[str, Histogram] = {}
-        self.streams = 0
 
     def count(self, route: str, status: int, duration_s: float) -> None:
         """Record a completed request."""

@@ -25,6 +25,7 @@ from node.coordinator.payload_validation import PayloadChecker
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
+from node.loop_share import LoopShare
 from node.telemetry.tracing import Tracer
 from node.worker.python_steps.module_inventory import StepModule
 
@@ -58,6 +59,7 @@ class ApiDependencies:
     watch: LeaderWatch = field(default_factory=LeaderWatch)
     partition: Partition = DEFAULT  # the one that these services belong to
     partitions: LocalPartitions = field(default_factory=LocalPartitions)
+    loop_share: LoopShare = field(default_factory=LoopShare)
     region: str = ""  # of this node
     catalog: PackageCache = field(default_factory=PackageCache)  # the installed step packages
     access: AccessSettings = field(default_factory=AccessSettings)

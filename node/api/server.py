@@ -36,7 +36,7 @@ from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.auth.request_guard import RequestGuard
 from node.api.change_requests.capture import CallReplayer, CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
-from node.api.connections import HttpServer, error_reply
+from node.api.connections import HttpServer, count_connection, error_reply
 from node.api.consistency import (
     add_freshness_headers,
     add_topology_header,
@@ -74,11 +74,13 @@ from node.errors import (
     WrongPartition,
     without_frames,
 )
+from node.loop_share import REQUEST_UNITS
 from node.tcp_listener import TcpListener, listen
 from node.telemetry.http_spans import server_attributes
 from node.telemetry.logs import logged_partition
 from node.telemetry.trace_ids import current_trace
 from node.telemetry.tracing import RequestTrace
+from node.worker.shared_limit import SharedCount
 
 log = logging.getLogger(__name__)
 
@@ -295,7 +297,6 @@ class ApiServer:
         self._listener: TcpListener | None = None
         self._id_prefix = os.urandom(4).hex()
         self._request_number = 0
-        self.bodies = BodyReceiver(settings)
         self.stopping = asyncio.Event()
         self.tracer = node.tracer
         self._background: set[asyncio.Task[None]] = set()
@@ -313,19 +314,26 @@ class ApiServer:
             node, self.routing, self.rate_limiter, self._origins, self._record_login, self.report_sso_login
         )
         self._singletons: dict[type, Any] = {}
+        self.bodies = BodyReceiver(node.settings)
+        self.streams, self._connections = SharedCount(), SharedCount()
+        self._limits = (self.bodies.memory, self.streams, self._connections)
 
     def add_partition(self, node: ApiDependencies, change_requests: ChangeRequestHandler | None) -> None:
-        """Serve another partition through this server's socket, routes and limits."""
+        """Serve another partition through this server's socket and routes, with a part of its limits."""
         server = copy.copy(self)
         server._use(dataclasses.replace(node, authenticator=self.node.authenticator), change_requests)
         if change_requests is not None:
             change_requests.open(server)
+        for own, shared in zip(server._limits, self._limits, strict=True):
+            own.join(shared)
         self.routing.servers[node.partition.name] = server
 
     def remove_partition(self, name: str) -> None:
         """Stop routing calls to a partition."""
         if (server := self.routing.servers.pop(name, None)) is not None:
             server._activity.close()
+            for limit in server._limits:
+                limit.leave()
 
     async def start(
         self, on_bound: Callable[[str, int], None] | None = None, *, tls: ssl.SSLContext | None = None
@@ -338,7 +346,8 @@ class ApiServer:
         self._server = HttpServer(
             self.serve,
             ApiRequest,
-            connections_max=settings.connections_max,
+            # A new connection's partition is unknown, so it must be accepted even if another has used up the limit.
+            connections_max=lambda: settings.connections_max * min(len(self.routing.servers), 2),
             idle_timeout_s=settings.idle_timeout_s,
             request_line_bytes_max=settings.request_line_bytes_max,
             header_bytes_max=settings.header_bytes_max,
@@ -383,7 +392,7 @@ class ApiServer:
             await asyncio.wait(self._background)
         for server in self.routing.servers.values():
             server._activity.close()
-        self.bodies.close()
+            server.bodies.close()
 
     def run(self, work: Coroutine[Any, Any, None], *, name: str) -> None:
         """Run a background task that belongs to no request or caller. `close` waits for it."""
@@ -420,7 +429,7 @@ class ApiServer:
             add_headers(reply, self._common_headers)
         if not request.content.is_eof() and not request.content.at_eof():
             reply.keep_alive = False  # do not read the rest of a body that may have been rejected
-        if self.stopping.is_set():
+        if self.stopping.is_set() or request.is_last:
             reply.keep_alive = False  # so that a proxy sends its next request to another node
         return cast(web.StreamResponse, reply)
 
@@ -475,6 +484,12 @@ class ApiServer:
                         if credentials is not None:  # The partition may have started only now.
                             self._record_login(caller)
                         if route.scope == "tenant":
+                            if inner is None:
+                                count_connection(
+                                    request, handler._connections, self._settings.connections_max
+                                )
+                            handler.node.loop_share.mark_active()
+                            await handler.node.loop_share.take(REQUEST_UNITS)
                             routing.check_replica(authorizer, caller)
                         logged_partition.set(
                             "" if handler is routing.default else handler.node.partition.name

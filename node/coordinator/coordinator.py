@@ -371,6 +371,8 @@ class Coordinator:
 
     def _on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
         self.leader.on_applied(batch, fx)
+        if self.leader.proposer.loop_share.is_shared and (batch.callers or fx.finished):
+            self.leader.proposer.loop_share.mark_active()
         if fx.ended_children and self.leader.leadership.is_leading:
             self._child_continuation.add(fx.ended_children)
         if self.replica.state.payloads.revision != self._payloads_seen:

@@ -44,6 +44,7 @@ from node.identity.join_server import JoinServer
 from node.identity.join_tokens import JoinToken
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
+from node.loop_share import LoopShare
 from node.process.api_endpoint import ApiEndpoint
 from node.process.bootstrap import is_founding, record_log_started
 from node.process.lifecycle import NodeLifecycle
@@ -89,6 +90,8 @@ class NodeAssembly:
             else default.partitions
         )
         directory, cluster = settings.data_dir, settings.cluster
+        self.loop_share: LoopShare = LoopShare(None if default is None else default.loop_share)
+        lifecycle.callback(self.loop_share.close)
         coordinator = None
         if cluster.role == "voter":
             coordinator = Coordinator(
@@ -97,6 +100,7 @@ class NodeAssembly:
                 settings=replace(settings.coordinator, feature_level=schema().level),
                 schema=schema(),
             )
+            coordinator.leader.proposer.loop_share = self.loop_share
             coordinator.may_lead = not cluster.site.is_witness
             lifecycle.push_async_callback(coordinator.close)
         if default is None:

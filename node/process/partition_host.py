@@ -28,6 +28,7 @@ from node.process.bootstrap import check_log, log_marker
 from node.process.failures import FailureRemedy, explain_start_failure
 from node.process.lifecycle import NodeLifecycle
 from node.process.settings import NodeSettings
+from node.process.threads import PartitionThreads
 from node.telemetry.logs import logged_partition
 from thaiyyal._backoff import Backoff
 
@@ -70,6 +71,8 @@ class PartitionHost:
         self._creating = asyncio.Lock()
         self._may_start = asyncio.Event()
         self._is_frozen = False
+        self._threads = PartitionThreads()
+        asyncio.get_running_loop().set_default_executor(self._threads)
 
     @property
     def nodes(self) -> list[NodeAssembly]:
@@ -134,7 +137,9 @@ class PartitionHost:
             self._hosted[number].must_stop.set()
         for number in numbers:
             await asyncio.wait([self._hosted[number].task])
-            self._partitions.failures.pop(self._hosted.pop(number).partition.name, None)
+            name = self._hosted.pop(number).partition.name
+            self._partitions.failures.pop(name, None)
+            self._threads.release(name)
 
     async def _purge(self, numbers: set[int]) -> None:
         try:

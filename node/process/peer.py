@@ -209,6 +209,7 @@ class Peer:
             watch=node.links.watch,
             partition=node.partition,
             partitions=node.partitions,
+            loop_share=node.loop_share,
             region=settings.cluster.site.region,
             authenticator=Authenticator(
                 local=node.api_endpoint.credential,

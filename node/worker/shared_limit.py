@@ -26,3 +26,11 @@ class SharedLimit:
         """Return how much of the node's `limit` this partition may use now."""
         others = [used for each in self._all if each is not self and (used := each._used())]
         return max(limit - sum(others), -(-limit // (len(others) + 1)))
+
+
+class SharedCount(SharedLimit):
+    """A `SharedLimit` whose owner counts its use in `used`."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda: self.used)
+        self.used = 0

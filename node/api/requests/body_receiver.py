@@ -20,6 +20,7 @@ from node.api.settings import ApiSettings
 from node.errors import (
     Overloaded,
 )
+from node.worker.shared_limit import SharedCount
 
 T = TypeVar("T")
 
@@ -30,11 +31,11 @@ INLINE_DECODE_BYTES_MAX: Final = 32 * 1024
 
 
 class BodyReceiver:
-    """Reads and decodes the request bodies of one server, which share a memory limit and a decoding thread."""
+    """Reads and decodes the request bodies of one partition, which share a memory limit and a decoding thread."""
 
     def __init__(self, settings: ApiSettings) -> None:
         self._settings = settings
-        self._bodies_bytes = 0
+        self.memory = SharedCount()
         self._reader = ThreadPoolExecutor(1, thread_name_prefix="bodies")
 
     def close(self) -> None:
@@ -102,17 +103,17 @@ class BodyReceiver:
                 f"the body could not be received: {describe_http_error(error.__cause__ or error)}",
             ) from None
         finally:
-            self._bodies_bytes -= reserved
+            self.memory.used -= reserved
         return bytes(body)
 
     def _reserve(self, size: int) -> int:
-        limit = self._settings.bodies_bytes_total_max
-        if self._bodies_bytes + size > limit:
+        limit = self.memory.part_of(self._settings.bodies_bytes_total_max)
+        if self.memory.used + size > limit:
             raise Overloaded(
                 f"the request bodies being received already use {limit} bytes (limit: bodies_bytes_total_max)",
                 limit="bodies_bytes_total_max",
             )
-        self._bodies_bytes += size
+        self.memory.used += size
         return size
 
     def _too_large(self, limit: str) -> ApiError:
@@ -132,7 +133,7 @@ class BodyReceiver:
             context = contextvars.copy_context()
             return await asyncio.get_running_loop().run_in_executor(self._reader, context.run, work)
         finally:
-            self._bodies_bytes -= reserved
+            self.memory.used -= reserved
 
 
 def _encoding_of(request: ApiRequest) -> str:

@@ -14,6 +14,8 @@ class ApiRequest(web.BaseRequest):
     request_id: str = ""
     taken: bytes | None = None
     """The body, once it has been read."""
+    is_last: bool = False
+    """Whether the server closes the connection after its response."""
 
     def peer_certificate(self) -> Mapping[str, Any] | None:
         """Return the verified client certificate, or None if there is none or the connection has no TLS."""

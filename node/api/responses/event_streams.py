@@ -21,9 +21,9 @@ def event_stream(call: Call, events: AsyncGenerator[bytes, None]) -> StreamReply
 
 
 def check_stream_capacity(call: Call) -> None:
-    """Raise `Overloaded` if the node cannot open another stream."""
-    streams_max = call.node.settings.streams_max
-    if call.server.counters.streams >= streams_max:
+    """Raise `Overloaded` if the call's partition cannot open another stream."""
+    streams_max = call.server.streams.part_of(call.node.settings.streams_max)
+    if call.server.streams.used >= streams_max:
         raise Overloaded(
             f"{streams_max} event streams are open (limit: streams_max)",
             limit="streams_max",
@@ -32,7 +32,7 @@ def check_stream_capacity(call: Call) -> None:
 
 
 async def _counted(call: Call, events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    call.server.counters.streams += 1
+    call.server.streams.used += 1
     try:
         yield b"retry: 1000\n\n"
         async with contextlib.aclosing(events):
@@ -42,4 +42,4 @@ async def _counted(call: Call, events: AsyncGenerator[bytes, None]) -> AsyncIter
         problem = problem_object(with_failover_hint(error, call.node.watch.vicinity))
         yield b"event: problem\ndata: %b\n\n" % msgspec_json.encode(problem)
     finally:
-        call.server.counters.streams -= 1
+        call.server.streams.used -= 1

@@ -47,6 +47,7 @@ from node.errors import (
     WrongPartition,
 )
 from node.identity.node_roles import role_forbidden_error
+from node.loop_share import REQUEST_UNITS
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
@@ -159,8 +160,12 @@ class EngineServer:
                 task.cancel()
 
     async def _check_leadership(self, term: int | None = None) -> None:
-        """Raise `NotLeader` unless this node leads, and does so in `term` if one is given."""
-        watch = self._watch
+        """Wait for the call's turn. Raise `NotLeader` unless this node leads, and does so in `term` if given."""
+        watch, share = self._watch, self._coordinator.leader.proposer.loop_share
+        if share.is_shared:
+            if (caller := current_caller()) is not None and caller.epoch >= 0:
+                share.mark_active()
+            await share.take(REQUEST_UNITS)
         if watch.leader_id == self._node_id and not self._coordinator.is_leading:
             try:
                 async with asyncio.timeout(self._settings.office_wait_s):

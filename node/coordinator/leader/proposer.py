@@ -27,6 +27,7 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
+from node.loop_share import SLICE_UNITS, LoopShare
 from raft import errors as raft_errors
 
 log = logging.getLogger(__name__)
@@ -128,6 +129,8 @@ class Proposer:
         self._settings = settings
         self.on_caller: Callable[[Caller], None] = lambda caller: None
         """Called before each command that is submitted for a caller."""
+        self.loop_share = LoopShare()
+        """The partition's share of the event loop. A batch is no larger than one of its slices."""
         self._clock = clock
         self._rng = rng
         self._later = later
@@ -251,27 +254,27 @@ class Proposer:
         self._pump_scheduled = False
         settings = self._settings
         in_flight_max = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
+        commands_max = settings.entry_commands_max
+        if len(self._inbox) > SLICE_UNITS and self.loop_share.is_shared:
+            commands_max = min(commands_max, self.loop_share.slice_units)
         if self.way_s > settings.quick_commit_s:
-            in_flight_max = self._far_window()
+            in_flight_max = self._far_window(commands_max)
         while (
             self._log is not None
             and self._inbox
             and len(self._sent) - len(self._parts) < in_flight_max
             and len(self._parts) < settings.proposals_max  # Otherwise they pile up outside any limit.
         ):
-            if (
-                self._inbox_bytes <= settings.entry_bytes_max
-                and len(self._inbox) <= settings.entry_commands_max
-            ):
+            if self._inbox_bytes <= settings.entry_bytes_max and len(self._inbox) <= commands_max:
                 items = [*self._inbox]
                 self._inbox.clear()
             else:
-                items = self._take_batch()
+                items = self._take_batch(commands_max)
             self._propose(items)
         if self._log is not None and self._big and not self._parts:
             self._propose([self._big.popleft()])
 
-    def _far_window(self) -> int:
+    def _far_window(self, commands_max: int) -> int:
         """Return how many proposals may be in flight when commits need distant voters.
 
         Full batches go at once, and one more after each pacing gap. Without pacing, a burst would use up the window,
@@ -279,9 +282,7 @@ class Proposer:
         """
         settings, now = self._settings, self._loop.time()
         in_flight = len(self._sent) - len(self._parts)
-        more = max(
-            self._inbox_bytes // settings.entry_bytes_max, len(self._inbox) // settings.entry_commands_max
-        )
+        more = max(self._inbox_bytes // settings.entry_bytes_max, len(self._inbox) // commands_max)
         if self._inbox and (now >= self._gap_ends_at or in_flight < settings.proposals_max):
             self._gap_ends_at = now + max(settings.far_gap_s, 2 * self.way_s / settings.far_proposals_max)
             more += 1
@@ -296,11 +297,11 @@ class Proposer:
         self._waits_for_gap, self._gap_ends_at = False, 0.0
         self.schedule()
 
-    def _take_batch(self) -> list[InboxItem]:
+    def _take_batch(self, commands_max: int) -> list[InboxItem]:
         """Remove and return as many inbox items as fit in one entry, but at least one."""
         items = [self._inbox.popleft()]
         size = items[0].size
-        while self._inbox and len(items) < self._settings.entry_commands_max:
+        while self._inbox and len(items) < commands_max:
             size += self._inbox[0].size
             if size > self._settings.entry_bytes_max:
                 break

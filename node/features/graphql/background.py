@@ -56,6 +56,13 @@ _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 OperationHandler = Callable[[OperationBatch], Awaitable[list[OperationReply]]]
 
 
+class GraphqlJobLimit(JobLimit):
+    """Counts the requests of one partition. Those that wait for its leader then block no other partition."""
+
+    def __init__(self) -> None:
+        super().__init__(jobs_max, jobs_of_caller_max, "queries", "are already running")
+
+
 class GraphqlResolverService(BackgroundService):
     """Manages the resolver process and its jobs."""
 
@@ -72,7 +79,6 @@ class GraphqlResolverService(BackgroundService):
         self._coordinator = coordinator
         self._process: _ResolverProcess | None = None
         self._processes: dict[asyncio.Task[None], _ResolverProcess] = {}
-        self.limit = JobLimit(jobs_max, jobs_of_caller_max, "queries", "are already running")
         self._number = 0
 
     async def run_job(

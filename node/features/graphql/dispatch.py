@@ -22,7 +22,7 @@ from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
 from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql import execution_streams
 from node.features.graphql.api_bridge import GraphqlApiBridge, inner_call
-from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.background import GraphqlJobLimit, GraphqlResolverService
 from node.features.graphql.changes import ChangeSubscriptions
 from node.features.graphql.cursors import index_of, log_name
 from node.features.graphql.documents import normalize_document_id
@@ -100,7 +100,7 @@ async def dispatch_request(
             variables=variables,
             mode=mode,
         )
-        with call.node.service(GraphqlResolverService).limit.admit(call.caller.subject):
+        with call.home.singleton(GraphqlJobLimit).admit(call.caller.subject):
             found = await (way or GraphqlApiBridge(call)).resolve(job)
         if isinstance(found, JobDone):
             return found.results[0]
@@ -229,13 +229,13 @@ async def _call_route(inner: Call) -> AnyReply:
 
 async def _count_stream(call: Call, messages: SubscriptionStream) -> SubscriptionStream:
     """Count the subscription towards `streams_max`, as streaming routes do for themselves."""
-    call.server.counters.streams += 1
+    call.server.streams.used += 1
     try:
         async with contextlib.aclosing(messages):
             async for message in messages:
                 yield message
     finally:
-        call.server.counters.streams -= 1
+        call.server.streams.used -= 1
 
 
 async def _while_authorized(

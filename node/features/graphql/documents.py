@@ -23,7 +23,7 @@ from node.authorization.permissions import Permission
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.api_bridge import GraphqlApiBridge
-from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.background import GraphqlJobLimit
 from node.features.graphql.queries import (
     DeleteDocumentMutation,
     GetDocument,
@@ -83,7 +83,7 @@ def _check_level(call: Call) -> None:
 async def put_document(call: Call, body: DocumentBody) -> Response[Document]:
     """Add a trusted GraphQL document; its id is the SHA-256 hash of its exact text."""
     _check_level(call)
-    with call.node.service(GraphqlResolverService).limit.admit(call.caller.subject):
+    with call.home.singleton(GraphqlJobLimit).admit(call.caller.subject):
         checked = await GraphqlApiBridge(call).resolve(GraphqlJob(text=body.text, mode="check"))
     assert isinstance(checked, JobDone), "nothing is followed"
     if errors := checked.results[0].errors:

@@ -151,7 +151,7 @@ async def test_events_follow_to_the_end(served: Served, client: Client) -> None:
         return [event.type async for event in client.events(execution.id)]
 
     following = asyncio.create_task(types())
-    await until(lambda: served.api.counters.streams)
+    await until(lambda: served.api.streams.used)
     served.finish(execution.id)
     events = served.history(execution.id)
     assert await following == [kind for _, kind in events]

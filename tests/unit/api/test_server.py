@@ -217,7 +217,7 @@ async def test_a_disconnect_during_the_body_logs_no_warning(
     port = int(served.address.rsplit(":", 1)[1])
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(b"POST /v1/executions HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{")
-    await until(lambda: served.api.bodies._bodies_bytes)
+    await until(lambda: served.api.bodies.memory.used)
     writer.transport.abort()
     await until(lambda: served.api.counters.by_route.get(("/v1/executions", 499)))
     assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
@@ -234,7 +234,7 @@ async def test_the_total_size_of_concurrent_bodies_is_limited(tenant: Tenant) ->
         port = int(served.address.rsplit(":", 1)[1])
         _, holding = await asyncio.open_connection("127.0.0.1", port)
         holding.write(head)
-        await until(lambda: served.api.bodies._bodies_bytes)
+        await until(lambda: served.api.bodies.memory.used)
         answer = await raw(served, head + b"x" * 10)
         assert answer.startswith(b"HTTP/1.1 429 ")
         assert b"bodies_bytes_total_max" in answer

@@ -178,7 +178,7 @@ async def test_get_waits_longer_than_a_node_lets_one_request_wait(
 async def test_watch_prints_events_until_the_end(served: Served, command: Command) -> None:
     execution_id = await started(served, HOLD)
     watching = asyncio.create_task(command("watch", execution_id, "--node", served.address))
-    await until(lambda: served.api.counters.streams)
+    await until(lambda: served.api.streams.used)
     served.finish(execution_id)
     status, out, _ = await watching
     assert status == 0

@@ -67,6 +67,7 @@ from node.feature_levels import (
     LABELS_LEVEL,
     LEVEL_0_23,
 )
+from node.loop_share import SLICE_UNITS
 from node.telemetry.trace_ids import normalize_trace
 from node.tenants import key_of
 from node.values.encrypted_format import blank_opaque_values
@@ -201,6 +202,8 @@ class StartHandler:
     ) -> list[ExecutionView | ThaiyyalError]:
         call = PendingCall(len(requests), self._loop, waits=wait_s > 0, watch=self._waiters.watch)
         for slot, request in enumerate(requests):
+            if slot and not slot % SLICE_UNITS:
+                await self._proposer.loop_share.take(SLICE_UNITS)
             try:
                 if homes := self._replica.state.tenant_homes:
                     homes.check_caller(request.by)
@@ -214,6 +217,8 @@ class StartHandler:
         await self._waiters.wait(call, wait_s)
         results = call.results
         for slot, result in enumerate(results):
+            if slot and not slot % SLICE_UNITS:
+                await self._proposer.loop_share.take(SLICE_UNITS)
             results[slot] = await self._start_result(requests[slot], result, wait_s)
         return results
 

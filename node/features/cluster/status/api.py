@@ -214,7 +214,7 @@ def _metric_values(call: Call) -> Mapping[str, Any]:
     counters = call.server.counters
     requests = {
         "connections": call.server.connections,
-        "streams": counters.streams,
+        "streams": sum(each.streams.used for each in call.server.routing.servers.values()),
         "requests": counters.by_route,
         "durations": counters.durations,
     }

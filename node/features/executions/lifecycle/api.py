@@ -73,6 +73,7 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
+from node.loop_share import SLICE_UNITS
 from node.pages import Page
 
 TAG: Final = "executions"
@@ -164,6 +165,8 @@ async def start_batch(call: Call) -> AnyReply:
     results: list[ExecutionView | ThaiyyalError | None] = []
     requests: list[StartRequest] = []
     for position, sent in enumerate(fields.executions):
+        if position and not position % SLICE_UNITS:
+            await call.node.loop_share.take(SLICE_UNITS)
         key = sent.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
         try:
             field_prefix = f"executions[{position}]."
@@ -181,8 +184,11 @@ async def start_batch(call: Call) -> AnyReply:
     for position, view in enumerate(views):
         if isinstance(view, ExecutionView) and view.combines_starts:
             views[position] = await without_hidden_data(call, view)
-    started = iter(views)
-    parts = [_batch_entry(next(started) if result is None else result) for result in results]
+    started, parts = iter(views), list[bytes]()
+    for position, result in enumerate(results):
+        if position and not position % SLICE_UNITS:
+            await call.node.loop_share.take(SLICE_UNITS)
+        parts.append(_batch_entry(next(started) if result is None else result))
     return Reply(b'{"executions":[' + b",".join(parts) + b"]}\n")
 
 

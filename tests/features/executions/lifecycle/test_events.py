@@ -87,7 +87,7 @@ async def test_streams_are_limited_and_release_their_slot_on_disconnect(tenant: 
                 assert (await second.json(content_type=None))["limit"] == "streams_max"
             first.close()
         # The stream must end long before a heartbeat would reveal that the client has gone.
-        await until(lambda: not served.api.counters.streams, timeout_s=5)
+        await until(lambda: not served.api.streams.used, timeout_s=5)
 
 
 async def test_a_wrong_last_event_id_is_a_400(served: Served) -> None:
