@@ -74,9 +74,11 @@ def test_a_fork_survives_the_loss_of_its_leader_and_a_full_restart(tmp_path):
         admin.post(at(fork, "/resume"))
         assert admin.ended(fork)["final_output"] == origin["final_output"]
         assert written(tmp_path) == [once, once, 2 * once]
-        again = fork_in_iteration(admin, fork, 0)
+        again = fork_in_iteration(admin, fork, 0, paused=True)  # The kill must not leave a write in doubt.
         cluster.leader().kill()
-        assert admin.at(cluster.leader()).ended(again)["status"] == "completed"
+        admin = admin.at(cluster.leader())
+        admin.post(at(again, "/resume"))
+        assert admin.ended(again)["status"] == "completed"
         assert written(tmp_path)[0] == once
 
 
