@@ -19,6 +19,7 @@ from node.cluster.partitions.calls import PartitionCalls
 from node.cluster.partitions.directory import Partition
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.payloads.service import PayloadService
+from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.queries import LeaderCaller
 from node.cluster.rpc.start_counter import StartCounter
 from node.cluster.vault_manager import VaultManager
@@ -74,6 +75,7 @@ class NodeContext:
     partition_calls: PartitionCalls
     data_dir: Path  # of the partition
     call_leader: LeaderCaller
+    leader_client: LeaderClient  # for RPC methods that are not queries
     start: ExecutionStarter
     calls: PeerRpc
     watch: LeaderWatch
@@ -125,7 +127,7 @@ class NodeContext:
 class BackgroundService:
     """A feature's service that runs on every node, once for each partition.
 
-    Subclasses implement `of` and the hooks that they need.
+    Subclasses implement the hooks that they need.
     """
 
     is_cluster_wide: ClassVar[bool] = False
@@ -135,10 +137,13 @@ class BackgroundService:
     voter_policy: VoterPolicy | None = None
     """Replaces the default choice of voters and leader. At most one service sets it, in `of`."""
 
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
-        """Create the service. Called before the node accepts connections."""
-        raise NotImplementedError
+        """Create the service, before the node accepts connections. Override this if `__init__` has other arguments."""
+        return cls(node)
 
     @staticmethod
     def recovery_commands(state: State) -> list[Command]:

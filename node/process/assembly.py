@@ -176,6 +176,7 @@ class NodeAssembly:
             else default.context.partition_calls,
             data_dir=directory,
             call_leader=self.engine.call_leader,
+            leader_client=links.asker,
             start=self.engine.start if arrivals is None else arrivals.uncounted(self.engine.start),
             calls=calls,
             watch=watch,

@@ -24,7 +24,7 @@ class Notes(BackgroundService):
     @classmethod
     def of(cls, node):
         heard.append(f"made for {node.data_dir.name}")
-        return cls()
+        return cls(node)
 
     async def run(self):
         heard.append("runs")

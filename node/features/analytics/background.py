@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Self, TypeVar
+from typing import Any, TypeVar
 
 from node.analytics_query import AnalyticsQuery, AnalyticsResult, TenantScope
 from node.api.shared.analytics import AnalyticsQueryService
@@ -25,11 +25,6 @@ A = TypeVar("A")
 
 class AnalyticsService(AnalyticsQueryService):
     """Creates and runs the background components of analytics."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service without starting any process. Raises sqlite3.Error."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self.tables = AnalyticsQueryRouter(node)

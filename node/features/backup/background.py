@@ -42,4 +42,4 @@ class BackupService(BackgroundService):
                     yield chunk
 
             node.calls.serve_stream("admin.backup", serve)
-        return cls()
+        return cls(node)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Self
+from typing import Any
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.membership.discovery import DiscoveredPeer
@@ -33,11 +33,6 @@ from raft.machine import RaftStatus
 
 class RegionService(BackgroundService):
     """Creates the feature's components, connects them to the node, and runs their background work."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service for a node."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node

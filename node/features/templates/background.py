@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.interface.audit import CLUSTER
@@ -24,11 +24,6 @@ POLL_INTERVAL_S: Final = 30.0
 
 class TemplateService(BackgroundService):
     """Owns the node's template components, each of which is imported and created on first use."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service for a node."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self.node = node

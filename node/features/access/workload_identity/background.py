@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from contextlib import suppress
-from typing import Any, Final, Self
+from typing import Any, Final
 
 import msgspec
 
@@ -40,11 +40,6 @@ _decode_published: Final = msgspec.msgpack.Decoder(PublishedWorkloadKeys).decode
 
 class WorkloadIdentityService(BackgroundService):
     """Provides tokens and certificates to a node's steps, and public keys to its API."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service for a node."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node

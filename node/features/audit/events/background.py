@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from datetime import UTC, datetime
-from typing import Final, Self
+from typing import Final
 
 from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
@@ -32,11 +32,6 @@ class AuditEventRecorder(BackgroundService):
     """The background service that records a node's settings and, on the leader, token expiries."""
 
     is_cluster_wide = True
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service for a node."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Self
+from typing import Final
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
@@ -24,10 +24,6 @@ class ConnectionService(BackgroundService):
         node.access_broker.register_provider("client", http_provider.client)
         node.access_broker.register_provider("fared", http_provider.record_outcome)
         node.hosts.use_connections(provider)
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        return cls(node)
 
     async def run(self) -> None:
         await self.errors.run()

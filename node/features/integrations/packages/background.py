@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from functools import partial
-from typing import Final, Self
+from typing import Final
 
 import msgspec
 
@@ -28,11 +28,6 @@ _RETRY_S: Final = 1.0
 
 class PackageService(BackgroundService):
     """Owns a node's package components. It is idle while the cluster has no packages."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        """Create the service for a node."""
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self.node = node

@@ -11,7 +11,7 @@ import logging
 import sqlite3
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from node.beat import until_beat
 from node.cluster.background import BackgroundService, NodeContext
@@ -44,10 +44,6 @@ _SCRUB_RETRY_S_MAX: Final = 60.0
 
 class ErasureService(BackgroundService):
     """Schedules the erasure jobs. At most one job of each kind runs at a time, independently of the others."""
-
-    @classmethod
-    def of(cls, node: NodeContext) -> Self:
-        return cls(node)
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
