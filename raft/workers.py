@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import threading
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -21,7 +22,10 @@ class WorkerThread:
         self._jobs: SimpleQueue[
             tuple[Callable[[], Any], Callable[[Any, BaseException | None], None]] | None
         ] = SimpleQueue()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        context = (
+            contextvars.copy_context()
+        )  # The `done` callbacks inherit it, and with it the owner's log fields.
+        self._thread = threading.Thread(target=context.run, args=(self._run,), name=name, daemon=True)
         self._thread.start()
 
     def submit(self, work: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None:

@@ -14,7 +14,9 @@ OnChange = Callable[[str | None, int], None]
 class LeaderWatch:
     """The latest known leader and term. It must be used from a single event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, group: str = "the cluster") -> None:
+        """Create the watch. Errors use `group` as the name of the Raft group."""
+        self._group = group
         self.leader_id: str | None = None
         self.term = 0
         self.vicinity: Topology | None = None
@@ -57,6 +59,6 @@ class LeaderWatch:
                 return self.leader_id
         except TimeoutError:
             raise Unavailable(
-                f"the cluster has had no leader for {timeout_s:g} s, because a majority of its voters cannot "
+                f"{self._group} has had no leader for {timeout_s:g} s, because a majority of its voters cannot "
                 "reach each other; the request was not accepted"
             ) from None

@@ -108,7 +108,7 @@ class NodeAssembly:
             self.api_endpoint: ApiEndpoint = ApiEndpoint(settings, self.links.identity_manager)
             lifecycle.callback(self.api_endpoint.credential.withdraw)
         else:
-            self.links = default.links.for_partition(partition.number, lifecycle)
+            self.links = default.links.for_partition(partition, lifecycle)
             self.api_endpoint = default.api_endpoint
         links = self.links
         calls, watch = links.calls, links.watch

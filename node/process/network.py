@@ -13,6 +13,7 @@ from gossip import Address, NodeMeta
 from gossip.errors import MetaTooLarge
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.discovery import PeerDiscovery
+from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.task_transport import MeshTaskLinks
 from node.identity.identity import NodeIdentity
@@ -60,7 +61,7 @@ class NodeNetwork:
         )
         lifecycle.push_async_callback(self.mesh.close)
         lifecycle.run("links", self.mesh.wait_failed())
-        self._attach_protocols(lifecycle)
+        self._attach_protocols(lifecycle, LeaderWatch())
         self.streams = MeshStreams(self.mesh)
         self.neighbours = PeerDiscovery(
             node_id=identity.node_id,
@@ -75,20 +76,20 @@ class NodeNetwork:
             addresses_file=settings.data_dir / "neighbours.json",
         )
 
-    def for_partition(self, number: int, lifecycle: NodeLifecycle) -> NodeNetwork:
+    def for_partition(self, partition: Partition, lifecycle: NodeLifecycle) -> NodeNetwork:
         """Return the network of another partition, which shares the identity, the connections and gossip."""
         network = copy.copy(self)
-        network.mesh = self.mesh.open_channel(number)
+        network.mesh = self.mesh.open_channel(partition.number)
         lifecycle.callback(network.mesh.close_channel)
-        network._attach_protocols(lifecycle)
+        network._attach_protocols(lifecycle, LeaderWatch(f"partition {partition.name}"))
         return network
 
-    def _attach_protocols(self, lifecycle: NodeLifecycle) -> None:
+    def _attach_protocols(self, lifecycle: NodeLifecycle, watch: LeaderWatch) -> None:
         """Create the components that each partition has for itself."""
         self.calls = PeerRpc(self.mesh)
         lifecycle.push_async_callback(self.calls.close)
         self._connected_leader: str | None = None
-        self.watch = LeaderWatch()
+        self.watch = watch
         self.watch.add_listener(self._leader_changed)
         self.asker = LeaderClient(self.calls, self.watch)
         self.tasks = TaskPort(self.node_id, MeshTaskLinks(self.mesh))

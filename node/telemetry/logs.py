@@ -15,7 +15,7 @@ import logging
 import re
 import sys
 import time
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from typing import Any, Final, Literal, TextIO
 
 LogFormat = Literal["plain", "json"]
@@ -39,6 +39,13 @@ def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = 
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
     logging.getLogger("asyncio").setLevel(logging.WARNING)
+
+
+def detached_context() -> Context:
+    """Return a context for background work. It has the current partition, and nothing about the current request."""
+    context = Context()
+    context.run(logged_partition.set, logged_partition.get())
+    return context
 
 
 def extra_fields_of(record: logging.LogRecord) -> dict[str, Any]:

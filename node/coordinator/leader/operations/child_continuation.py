@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import logging
 from collections import deque
 from collections.abc import Iterable
@@ -22,6 +21,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.effects import EndedChild
 from node.coordinator.state.executions.execution import encode_execution
 from node.errors import Conflict, NotFound, ThaiyyalError
+from node.telemetry.logs import detached_context
 
 log = logging.getLogger(__name__)
 
@@ -82,9 +82,9 @@ class ChildContinuation:
         """Queue those of the children that a step still waits for."""
         self._queue.extend(each for each in children if needs_record(self._replica.state, each))
         while self._queue and len(self._tasks) < _AT_ONCE_MAX:
-            # The empty context makes this the cluster's own work, whichever caller's command led to it.
+            # The new context makes this the cluster's own work, whichever caller's command led to it.
             work = self._continue(self._queue.popleft())
-            task = asyncio.create_task(work, name="coordinator.continue_child", context=contextvars.Context())
+            task = asyncio.create_task(work, name="coordinator.continue_child", context=detached_context())
             self._tasks.add(task)
             task.add_done_callback(self._start_next)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 from typing import Any, Final
 
 import msgspec
@@ -23,6 +22,7 @@ from node.features.triggers.message_triggers.wire import (
     AssignmentRequest,
     AssignmentResponse,
 )
+from node.telemetry.logs import detached_context
 
 _LEASE_S: Final = 15.0
 """The time without contact from a leader after which the node stops consuming.
@@ -99,7 +99,7 @@ class ConsumerManager:
                     self._consumer_context, assignment, stamp
                 )
                 work = _run_after(self._stopping.get(assignment), each)
-                task = self._group.create_task(work, name="triggers.duty", context=contextvars.Context())
+                task = self._group.create_task(work, name="triggers.duty", context=detached_context())
                 self._assignments[assignment] = each, task
 
     async def stop_all(self) -> None:
