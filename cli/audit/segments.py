@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from cli.common import options
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import always_json_option, json_option, node_option
@@ -15,8 +16,8 @@ from cli.common.time_options import datetime_from_ms
 from cli.doctor.audit_checks import disk_text, ranges_text, span_text
 from cli.ui.output import note, print_json
 
-partition_option: Final = click.option(
-    "--partition", metavar="NAME", help="Use this partition's audit log.  [default: that of the tenant]"
+partition_option: Final = options.partition_option(
+    "Use this partition's audit log.  [default: that of the tenant]"
 )
 
 

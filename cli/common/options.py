@@ -80,6 +80,17 @@ def json_option(command: Command) -> Command:
     return click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")(command)
 
 
+def partition_option(help: str) -> Callable[[Command], Command]:
+    """Return a decorator that adds `--partition NAME`. The value is None if the option is absent."""
+
+    def check(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
+        if name == "":  # An unset shell variable must not select `default` or the whole cluster.
+            raise click.BadParameter("the name is empty")
+        return name
+
+    return click.option("--partition", metavar="NAME", callback=check, help=help)
+
+
 def _addresses(context: click.Context, parameter: click.Parameter, value: str) -> Sequence[str]:
     is_default = context.get_parameter_source("addresses") is click.core.ParameterSource.DEFAULT
     if is_default and (project := find_project()):

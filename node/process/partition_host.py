@@ -43,9 +43,7 @@ RESTART_S_MAX: Final = 60.0
 class _HostedPartition:
     partition: Partition
     node: NodeAssembly | None = None  # set while it serves requests
-    has_tried: asyncio.Event = field(
-        default_factory=asyncio.Event
-    )  # Its first start has succeeded or failed.
+    has_tried: asyncio.Event = field(default_factory=asyncio.Event)  # set when its first start has ended
     # A start is never cancelled, because its threads would continue to write files.
     must_stop: asyncio.Event = field(default_factory=asyncio.Event)
     task: asyncio.Task[None] = field(init=False)
@@ -178,9 +176,8 @@ class PartitionHost:
     ) -> None:
         """Start a partition, and return when it must stop. Raises the error of a component that fails."""
         default, name = self._default, hosted.partition.name
-        async with (
-            self._creating
-        ):  # Creating blocks the event loop, so only one partition does it in each iteration.
+        # Creating blocks the event loop, so only one partition does it in each iteration.
+        async with self._creating:
             await asyncio.sleep(0)
             partition = self._wanted().get(hosted.partition.number)
             if partition is None or self._is_frozen:

@@ -35,7 +35,7 @@ from rich.progress import (
 
 from cli.backup.output import print_summary, run_or_exit
 from cli.common import exits
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, partition_option
 from cli.ui.output import live_console, note, one_line
 from cli.ui.wait_notices import explained_waits
 from node.disk import sync_path
@@ -52,7 +52,7 @@ _REASON_BYTES_MAX: Final = 4096
 @click.option("--force", is_flag=True, help="Replace FILE and FILE.keys if they exist.")
 @click.option("--with-audit", is_flag=True, help="Include the audit log's segments, not only their names.")
 @click.option("--with-logs", is_flag=True, help="Include the step logs, which can take up to 1 GiB.")
-@click.option("--partition", metavar="NAME", help="Back up only this partition.")
+@partition_option("Back up only this partition.")
 @node_option
 @json_option
 def command(

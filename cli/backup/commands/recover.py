@@ -24,7 +24,7 @@ import click
 
 from cli.backup.output import run_or_exit
 from cli.common import exits
-from cli.common.options import json_option, yes_option
+from cli.common.options import json_option, partition_option, yes_option
 from cli.ui.output import note, print_json
 
 PARENT = "cluster"
@@ -39,7 +39,7 @@ _CONFIRMATION_WORD: Final = "recover"
     "--data-dir", required=True, type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="Data directory of a stopped voter.",
 )  # fmt: skip
-@click.option("--partition", metavar="NAME", help="Recover only this partition, while `default` is healthy.")
+@partition_option("Recover only this partition, while `default` is healthy.")
 @click.option(
     "--keep-tokens",
     is_flag=True,

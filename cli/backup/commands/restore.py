@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cli.backup.output import creation_time, print_summary, run_or_exit
-from cli.common.options import json_option
+from cli.common.options import json_option, partition_option
 from cli.ui.output import note
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ _HEADINGS: Final = {
     "--keep-tokens", is_flag=True,
     help="Keep API tokens and temporary grants active, including those that were revoked after the backup.",
 )  # fmt: skip
-@click.option("--partition", metavar="NAME", default="", help="Restore only this partition of FILE.")
+@partition_option("Restore only this partition of FILE.")
 @click.option(
     "--force", is_flag=True, help="Let a partition replace data that the cluster has for it or its tenants."
 )
@@ -65,7 +65,7 @@ def command(
     data_dir: Path | None,
     keys: Path | None,
     keep_tokens: bool,
-    partition: str,
+    partition: str | None,
     force: bool,
     check: bool,
     as_json: bool,
@@ -78,7 +78,7 @@ def command(
     if keys is None and key_file_path(file).exists():
         keys = key_file_path(file)
     if check:
-        found = run_or_exit(lambda: check_backup(file, keys, partition=partition))
+        found = run_or_exit(lambda: check_backup(file, keys, partition=partition or ""))
     elif data_dir is None:
         raise click.UsageError(
             "give the new directory with --data-dir DIR, or --dry-run to only verify the file"
@@ -86,7 +86,7 @@ def command(
     else:
         found = run_or_exit(
             lambda: restore_backup(
-                file, data_dir, keys, keep_tokens=keep_tokens, partition=partition, force=force
+                file, data_dir, keys, keep_tokens=keep_tokens, partition=partition or "", force=force
             )
         )
     items = inventory(found, keep_tokens=keep_tokens)

@@ -12,7 +12,7 @@ import click
 
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, partition_option
 from cli.ui.output import print_json
 
 PARENT = "cluster"
@@ -20,7 +20,7 @@ PARENT = "cluster"
 
 @click.command()
 @click.argument("name", metavar="[NODE]", required=False)
-@click.option("--partition", metavar="NAME", help="Change the leader of this partition instead of `default`.")
+@partition_option("Change the leader of this partition instead of `default`.")
 @change_request_options
 @node_option
 @json_option

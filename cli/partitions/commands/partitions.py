@@ -124,7 +124,7 @@ async def _wait_formed(client: Client, partition: ClusterPartition) -> ClusterPa
 @command.command("delete")
 @click.argument("name")
 @click.option(
-    "--force", is_flag=True, help="Delete it even if it does not respond, without sealing its audit log."
+    "--force", is_flag=True, help="Delete it even if it does not respond, without finalizing its audit log."
 )
 @yes_option
 @change_request_options

@@ -65,7 +65,11 @@ def show_command(tenant: str, addresses: list[str], as_json: bool) -> None:
     Example:
       thaiyyal-node tenants show shop-eu
     """
-    _report(call_node(addresses, lambda client: client.tenants.get(tenant)), as_json=as_json)
+    found = call_node(addresses, lambda client: client.tenants.get(tenant))
+    if as_json:
+        print_json(dict(found.raw))
+    else:
+        click.echo(_describe(found))
 
 
 @command.command("move")
@@ -80,6 +84,7 @@ def move_command(tenant: str, target: str, addresses: list[str], as_json: bool) 
     """Move a tenant to another partition while it runs, and wait for the end.
 
     The tenant's requests wait during a short pause, and do not fail. If you interrupt this command, the move continues.
+    TENANT can be a name that is not used yet, so that a new tenant starts in that partition.
 
     \b
     Example:
@@ -90,7 +95,7 @@ def move_command(tenant: str, target: str, addresses: list[str], as_json: bool) 
     async def request(client: Client) -> Tenant:
         nonlocal has_started
         started = await client.tenants.move(tenant, to=target)
-        has_started = True
+        has_started = started.is_moving
         return await _follow(client, started)
 
     try:
@@ -99,7 +104,10 @@ def move_command(tenant: str, target: str, addresses: list[str], as_json: bool) 
         if has_started:
             note(f"the move continues; to abandon it: thaiyyal-node tenants cancel-move {tenant}")
         raise
-    _report(found, as_json=as_json)
+    if has_started:
+        _report(found, as_json=as_json)
+    else:
+        report_result(f"{tenant} already lives in the partition {target}", dict(found.raw), as_json=as_json)
     if found.partition != target:
         raise SystemExit(exits.NOT_OK)
 
@@ -110,7 +118,7 @@ def move_command(tenant: str, target: str, addresses: list[str], as_json: bool) 
 @node_option
 @json_option
 def cancel_move_command(tenant: str, addresses: list[str], as_json: bool) -> None:
-    """Abandon a tenant's move. A move that has almost finished still completes.
+    """Abandon a tenant's move. A move that has already paused the tenant still completes.
 
     \b
     Example:
@@ -153,6 +161,10 @@ async def _follow(client: Client, tenant: Tenant) -> Tenant:
     return latest
 
 
-def _report(tenant: Tenant, *, as_json: bool) -> None:
+def _describe(tenant: Tenant) -> str:
     text = f"{tenant.tenant} lives in the partition {tenant.partition}"
-    report_result(f"{text} ({move_text(tenant)})" if tenant.move else text, dict(tenant.raw), as_json=as_json)
+    return one_line(f"{text} ({move_text(tenant)})" if tenant.move else text)
+
+
+def _report(tenant: Tenant, *, as_json: bool) -> None:
+    report_result(_describe(tenant), dict(tenant.raw), as_json=as_json)

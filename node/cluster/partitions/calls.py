@@ -20,7 +20,6 @@ from node.caller import ANY_EPOCH, acting_as, current_caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
-from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.queries import (
     A,
     Query,
@@ -61,7 +60,6 @@ class PartitionCalls:
 
     def __init__(self, partitions: LocalPartitions) -> None:
         self._partitions = partitions
-        self._clients: dict[str, tuple[NodeContext, LeaderClient]] = {}
 
     async def call(self, partition: str, method: str, payload: bytes, *, timeout_s: float) -> bytes:
         """Call a method on a partition's leader. Raises its error, `NotFound`, `Unavailable` or `OutcomeUnknown`."""
@@ -151,14 +149,10 @@ class PartitionCalls:
         context = self._partitions.contexts.get(request.partition)
         if context is None:
             raise Unavailable(f"the partition {request.partition[:80]} has not started on this node")
-        owner, client = self._clients.get(request.partition, (None, None))
-        if owner is not context or client is None:
-            client = LeaderClient(context.calls, context.watch)
-            self._clients[request.partition] = context, client
         limit_s = min(request.timeout_s, _TIMEOUT_S_MAX)
         token = logged_partition.set(request.partition if context.partition.number else "")
         try:
-            return await client.call(
+            return await context.leader_client.call(
                 request.method, request.payload, patience_s=limit_s, try_s=limit_s, repeatable=True
             )
         finally:

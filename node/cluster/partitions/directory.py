@@ -30,9 +30,7 @@ class Partition(Struct, frozen=True, array_like=True):
     founder: str = ""  # the node that starts its log; "" once the log exists
     is_deleted: bool = False  # nodes delete their files only for such a row, never for a missing one
     first_voters: tuple[str, ...] = ()  # the least loaded nodes at its creation, best first
-    is_missing: bool = (
-        False  # its data has not been brought back since a restore or recovery; no node runs it
-    )
+    is_missing: bool = False  # no node runs it, until its data is restored or recovered
     copy_id: str = ""  # identifies the restored or recovered copy that it started from
 
     def as_missing(self) -> Partition:

@@ -122,9 +122,7 @@ class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
     header: BackupHeader
     rows: dict[str, int]  # "live.executions" …
     size: int
-    digest: (
-        str  # SHA-256 of the file, except the last 32 bytes, which store it; see `combine` for several parts
-    )
+    digest: str  # SHA-256 of the file, except the last 32 bytes, which store it; see also `combine`
     parts: tuple[BackupSummary, ...] = ()  # empty if the file has only one
 
     @property
@@ -212,8 +210,10 @@ class BackupDecoder:
     Invalid data raises BackupInvalid with its position. After an error, do not trust the frames read so far.
     """
 
-    def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP_MAGIC) -> None:
+    def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP_MAGIC, start: int = 0) -> None:
+        """Read the header. `start` is the current position in a file that has several parts."""
         self._magic = magic
+        self._start = start
         self._file = file
         self._name = name
         self._digest = hashlib.sha256()
@@ -269,7 +269,10 @@ class BackupDecoder:
 
     def _head(self) -> BackupHeader:
         fixed = self._file.read(_HEAD.size)
+        self._offset = len(fixed)
         if len(fixed) < _HEAD.size or not fixed.startswith(self._magic):
+            if self._start:
+                raise self._invalid("the header of a partition is truncated or invalid")
             other = next(
                 (kind for magic, kind in _KINDS.items() if fixed.startswith(magic) and magic != self._magic),
                 "",
@@ -285,7 +288,6 @@ class BackupDecoder:
             )
         if length > HEADER_BYTES_MAX:
             raise self._invalid(f"its header declares an invalid size of {length} bytes")
-        self._offset = len(fixed)
         rest = self._read(length + _CRC.size)
         if zlib.crc32(rest[:length], zlib.crc32(fixed)) != _CRC.unpack_from(rest, length)[0]:
             raise self._invalid("its header checksum is wrong")
@@ -348,8 +350,9 @@ class BackupDecoder:
         return data
 
     def _invalid(self, reason: str) -> BackupInvalid:
+        position = self._start + self._offset
         return BackupInvalid(
-            f"the {_KINDS[self._magic]} {self._name} is damaged before byte {self._offset}: {reason}"
+            f"the {_KINDS[self._magic]} {self._name} is damaged before byte {position}: {reason}"
         )
 
 
@@ -375,10 +378,11 @@ def _verify(file: Path, magic: bytes) -> BackupSummary:
 
 def part_decoders(source: BufferedReader, name: str, magic: bytes = BACKUP_MAGIC) -> Iterator[BackupDecoder]:
     """Yield a decoder for each part of a file. Read each to its end. Raises BackupInvalid if a part is missing."""
-    decoder = BackupDecoder(source, name, magic)
+    decoder, start = BackupDecoder(source, name, magic), 0
     yield decoder
     while (previous := decoder.header.part) is not None and previous.following:
-        part = (decoder := BackupDecoder(source, name, magic)).header.part if source.peek(1) else None
+        start += decoder.summary.size
+        part = (decoder := BackupDecoder(source, name, magic, start)).header.part if source.peek(1) else None
         if part is None or (part.id, part.partition.name, *part.following) != (
             previous.id,
             *previous.following,

@@ -209,11 +209,11 @@ def recover_partition(data_dir: Path, name: str, *, change: bool, keep_tokens: b
         stack.callback(DirectoryLock(data_dir).release)
         directory, identity = read_directory(data_dir), load_identity(data_dir)
         partition = directory.partitions.get(name)
+        if name == DEFAULT_PARTITION:
+            raise RecoverRefused("`default` is recovered with the whole cluster; omit --partition")
         if partition is None:
-            known = ", ".join(directory.partitions) or "none"
-            raise RecoverRefused(
-                f"the node in {data_dir} knows no partition {name!r} besides `default`, only: {known}"
-            )
+            known = ", ".join((DEFAULT_PARTITION, *directory.partitions))
+            raise RecoverRefused(f"the node in {data_dir} knows no partition {name!r}, only: {known}")
         if problem := host_problem(data_dir, partition):
             raise RecoverRefused(problem)
         recovery = PartitionRecovery(data_dir, load_or_create_node_id(data_dir / "raft", None), directory)

@@ -50,6 +50,20 @@ def node(tmp_path_factory):
         yield node
 
 
+def test_a_repeated_command_says_that_nothing_has_changed(node):
+    assert "already" in run_cli("tenants", "move", "shop", "--to", "eu", node=node).stderr
+    assert "partition eu" in cli(node, "tenants", "show", "shop")
+    body = {"name": "eu", "survive": "region"}  # The cluster also lacks the regions for this.
+    assert "already" in request(node, "POST", "/v1/cluster/partitions", body)[1]["detail"]
+
+
+def test_the_log_lines_of_a_leader_name_its_partition(node):
+    elected = [
+        each for each in node.events() if each["event"] == "raft.role_changed" and each["role"] == "leader"
+    ]
+    assert {each.get("partition") for each in elected} == {None, "eu"}
+
+
 def test_the_list_shows_each_partition_with_its_tenants_and_executions(node):
     listed = json.loads(cli(node, "cluster", "partitions", "list", "--json"))
     assert [

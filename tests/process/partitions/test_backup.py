@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from node.features.backup.format import BackupInvalid, verify_backup
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import node, run_cli
 from tests.support.nodes.partitions import create_partition, move_tenant, partition_view, request
@@ -96,6 +97,18 @@ def test_a_backup_that_lacks_a_partition_is_refused(original, tmp_path):
     content = (original.folder / "all").read_bytes()
     (tmp_path / "cut").write_bytes(content[: content.rindex(b"THAIYYAL-BACKUP\n")])
     assert "batch" in cli("cluster", "restore", tmp_path / "cut", "--dry-run", fails=True).stderr
+
+
+def test_damage_in_a_later_partition_is_reported_with_its_position_in_the_file(original, tmp_path):
+    content = (original.folder / "all").read_bytes()
+    for size in (content.rindex(b"THAIYYAL-BACKUP\n") + 5, len(content) - 10):
+        (tmp_path / "cut").write_bytes(content[:size])
+        with pytest.raises(BackupInvalid, match=f"byte {size}:"):
+            verify_backup(tmp_path / "cut")
+
+
+def test_an_empty_partition_name_does_not_back_up_the_whole_cluster(original, tmp_path):
+    cli("cluster", "backup", tmp_path / "eu", "--partition", "", via=original.eu, fails=True)
 
 
 def test_a_restore_brings_back_every_partition(original, tmp_path):

@@ -15,7 +15,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
-from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Partition, Survival
+from node.cluster.partitions.directory import DEFAULT, Partition, Survival
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.queries import (
@@ -29,8 +29,8 @@ from node.json_fields import Doc, Envelope
 TAG: Final = "cluster"
 
 _NAME: Final = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*", re.ASCII)
-_CLOSE_AUDIT_LOG_S: Final = 20.0
 partition_name_chars_max: Final = 40
+_CLOSE_AUDIT_LOG_S: Final = 20.0
 _REFRESH_S: Final = 1.0
 
 
@@ -104,11 +104,10 @@ async def _close_audit_log(call: Call, name: str, *, force: bool) -> str:
     """Return a description of the end of a partition's audit log. Raises `Conflict`."""
     partitions = call.node.partitions
     await partitions.refresh()
-    directory, default = partitions.directory, partitions.contexts.get(DEFAULT_PARTITION)
-    if name not in directory.partitions or any(each.partition == name for each in directory.tenants.values()):
+    directory, default = partitions.directory, partitions.default_context()
+    is_used = any(name in (each.partition, each.source, each.target) for each in directory.tenants.values())
+    if is_used or name not in directory.partitions:
         return "its audit log was not closed"  # The command refuses the deletion.
-    if default is None:
-        raise Unavailable("this node is still starting")
     try:
         head = await default.partition_calls.call(name, CLOSE_AUDIT_LOG, b"", timeout_s=_CLOSE_AUDIT_LOG_S)
     except ThaiyyalError as error:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.queries import Mutation
-from node.errors import NotFound
+from node.errors import Conflict, NotFound
 from node.features.partitions.directory import state
 from node.features.partitions.placement.background import PlacementPlanner
 
@@ -21,8 +21,12 @@ class CreatePartitionMutation(Mutation[Partition], frozen=True, tag=511):
     partition: Partition
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> Partition:
-        if in_doubt and (found := state.find_partition(leader.state, self.partition.name)) is not None:
-            return found
+        if (found := state.find_partition(leader.state, self.partition.name)) is not None:
+            if in_doubt:
+                return found
+            raise Conflict(
+                f"the partition {found.name} already exists"
+            )  # Otherwise a lack of nodes hides this.
         partition = await leader.singleton(PlacementPlanner).place(self.partition)
         created: Partition = await leader.commands.propose(state.CreatePartition(partition))
         return created

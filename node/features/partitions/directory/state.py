@@ -64,6 +64,15 @@ def require_partition(state: State, name: str) -> Partition:
     return found
 
 
+def check_can_add(state: State, name: str) -> None:
+    """Raise `Refusal` if the name is taken, or if the cluster has the maximum number of partitions."""
+    if name == DEFAULT_PARTITION or find_partition(state, name) is not None:
+        raise Refusal("conflict", f"the partition {name} already exists")
+    if sum(not row.is_deleted for row in PARTITIONS.of(state).values()) >= partitions_max:
+        text = f"the cluster already has {partitions_max} partitions besides `default`; delete one first"
+        raise Refusal("overloaded", text, limit="partitions_max")
+
+
 def announce_change(state: State) -> None:
     """Wake the services that send the directory to the nodes. Call this after each change to the tables."""
     state.membership.revision += 1
@@ -76,12 +85,8 @@ class CreatePartition(Command, frozen=True, tag=511):
     partition: Partition
 
     def apply(self, at: ApplyContext) -> Partition:
-        rows, name = PARTITIONS.of(at.state), self.partition.name
-        if name == DEFAULT_PARTITION or find_partition(at.state, name) is not None:
-            raise Refusal("conflict", f"the partition {name} already exists")
-        if sum(not row.is_deleted for row in rows.values()) >= partitions_max:
-            text = f"the cluster already has {partitions_max} partitions besides `default`; delete one first"
-            raise Refusal("overloaded", text, limit="partitions_max")
+        check_can_add(at.state, self.partition.name)
+        rows = PARTITIONS.of(at.state)
         created = replace(self.partition, number=max(rows, default=0) + 1, created_at=at.now)
         rows[created.number] = created
         announce_change(at.state)
@@ -125,9 +130,10 @@ class DeletePartition(Command, frozen=True, tag=513):
             name for name, each in PLACEMENTS.of(at.state).items() if each.partition == self.name
         )
         if tenants:
+            names = ", ".join(tenants[:5]) + (f" and {len(tenants) - 5} more" if tenants[5:] else "")
             raise Refusal(
                 "conflict",
-                f"the partition {self.name} still has tenants ({', '.join(tenants[:5])}); move each with "
+                f"the partition {self.name} still has tenants ({names}); move each with "
                 "`thaiyyal-node tenants move TENANT --to PARTITION`",
             )
         rows[row.number] = replace(row, is_deleted=True)

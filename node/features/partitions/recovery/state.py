@@ -16,7 +16,13 @@ from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import State
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import LEVEL_0_23
-from node.features.partitions.directory.state import PARTITIONS, PLACEMENTS, announce_change, find_partition
+from node.features.partitions.directory.state import (
+    PARTITIONS,
+    PLACEMENTS,
+    announce_change,
+    check_can_add,
+    find_partition,
+)
 from node.features.partitions.moves.parts import IMPORTS
 from node.features.partitions.moves.state import DEPARTURES, MOVES, MoveRecord
 from node.features.partitions.recovery.settlement import copy_of, settled_home
@@ -92,6 +98,8 @@ class AdoptPartition(Command, frozen=True, tag=602):
             placements.get(tenant, UNPLACED) != before for tenant, (before, _) in self.placements.items()
         ):
             raise Refusal("conflict", "the partition directory has changed")
+        if current is None:
+            check_can_add(t.state, self.partition.name)
         number = max(rows, default=0) + 1
         rows.drop(self.partition.number)  # Without a row, nodes stop the old partition and leave its files.
         rows[number] = replace(self.partition.as_missing(), number=number, copy_id=self.partition.copy_id)
