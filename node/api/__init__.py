@@ -2,7 +2,8 @@
 
 Start with `server.py`.
 
-    server.py          request handling, and the `Call` that handlers get
+    server.py          request handling
+    call.py            the `Call` that handlers get
     settings.py        the address, and the time and size limits
     route_spec.py      `RouteSpec`: how a route is documented, authorized and audited
     router.py          `Route`, path matching, and the 404 and 405 errors

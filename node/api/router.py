@@ -22,7 +22,7 @@ from node.api.route_spec import RouteSpec
 from node.api.signatures import HandlerSignature
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 _REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
 """Matches percent-encoded letters, digits, `-._~` and colons.

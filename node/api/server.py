@@ -1,4 +1,4 @@
-"""The API server: aiohttp's low-level server, and the `Call` that it passes to handlers.
+"""The API server, which uses aiohttp's low-level server and passes a `Call` (call.py) to each handler.
 
 `ApiServer.serve` gives each request an id, finds its route, and admits the caller (`auth/request_guard.py`). It then
 calls the handler, and converts exceptions to problem responses. There is no middleware, because the few checks that all
@@ -19,21 +19,18 @@ import ssl
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar, cast, runtime_checkable
-from urllib.parse import parse_qsl
 
 from aiohttp import web
-from msgspec.structs import replace
 
 from node.api.audit.activity import CallerActivityRecorder
 from node.api.audit.call_reports import audit_report_of, is_read_only_route
-from node.api.auth.authentication import AuthenticatedIdentity, RequestCredentials
+from node.api.auth.authentication import AuthenticatedIdentity
 from node.api.auth.origins import OriginPolicy
-from node.api.auth.policy_checks import enforce_policy
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.auth.request_guard import RequestGuard
+from node.api.call import Call
 from node.api.change_requests.capture import CallReplayer, CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.connections import HttpServer, count_connection, error_reply
@@ -45,29 +42,22 @@ from node.api.consistency import (
 )
 from node.api.counters import RequestCounters
 from node.api.dependencies import ApiDependencies
-from node.api.partition_routing import Destination, PartitionRouter, tenant_in_path
-from node.api.requests.bodies import Body, check_depth, reader_of
+from node.api.partition_routing import PartitionRouter, tenant_in_path
 from node.api.requests.body_receiver import BodyReceiver
-from node.api.requests.consistency import STRONG_ONLY
 from node.api.requests.request import ApiRequest
 from node.api.residency import confine_report
-from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
-from node.api.router import STRONG_QUERY, Route, Router
+from node.api.router import Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
 from node.api.tenant_follower import Pursuit, TenantFollower
-from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
-from node.authorization.permissions import Permission, describe_missing_permission, permits
+from node.authorization.permissions import Permission
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_caller, set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.read_context import RegionalRequest, current_regional_request
-from node.cluster.rpc.queries import A, Mutation, Query
 from node.coordinator.engine import Engine
-from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import (
     AgreementNeeded,
-    Conflict,
-    Forbidden,
     NotFound,
     ThaiyyalError,
     Unavailable,
@@ -95,148 +85,6 @@ Together with `heartbeat_s` and a worker's cache, this ends a revoked stream wit
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time limit for a TLS handshake, which needs only one round trip. A slower one wastes a connection."""
-
-
-@dataclass(slots=True)
-class Call:
-    """The argument of a route handler: the request, its path parameters, the caller, and helper methods."""
-
-    request: ApiRequest
-    route: Route
-    parameters: Mapping[str, str]
-    server: ApiServer
-    caller: Caller
-    credentials: RequestCredentials | None = None
-    """The credentials that admitted the caller. They are None unless the call presented its own."""
-
-    @property
-    def node(self) -> ApiDependencies:
-        """The services of the node that handles the call."""
-        return self.server.node
-
-    @property
-    def home(self) -> ApiServer:
-        """The server of the partition that has the rules, grants and audit log of the caller's tenant."""
-        return self.server.routing.home_of(self.caller.tenant)
-
-    async def locate(self, caller: Caller) -> Destination[ApiServer]:
-        """Return the servers that authorize and handle this call. See `PartitionRouter.locate`."""
-        return await self.server.routing.locate(self.route, self.parameters, self.request.headers, caller)
-
-    async def in_partition(self, name: str, epoch: int = ANY_EPOCH) -> Call:
-        """Continue the call in a partition, and return it. Raises `OutsideRegion`, `Unavailable` or `Conflict`.
-
-        A change request is claimed in its own partition first, so that its call is executed at most once.
-        """
-        server = await self.server.routing.server_of(name)
-        if server is self.server:
-            return self
-        if self.caller.carries and self.server.change_requests is not None:
-            with acting_as(self.caller):
-                await self.server.change_requests.claim(self, server)
-        caller = replace(self.caller, carries=0, epoch=epoch)
-        set_caller(caller)
-        return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
-
-    async def for_tenant(self, tenant: str) -> Call:
-        """Continue the call in the partition of a tenant. See `in_partition`."""
-        return await self.in_partition(
-            self.server.routing.locator.placement_of(tenant).partition, NAMED_TENANT
-        )
-
-    def audit_at_home(self, target: str) -> None:
-        """Record a successful change in the audit log of the caller's tenant, if another partition has made it."""
-        if self.home is not self.server:
-            self.home.node.report_call(ReportedCall(self.caller.as_logged(), self.route.name, target, DONE))
-
-    async def at_current_home(self) -> Call:
-        """Return this call, or a copy for the new partition if its tenant has moved. Long streams poll this."""
-        routing = self.server.routing
-        placement = routing.locator.placement_of(self.caller.tenant)
-        if placement.epoch <= max(self.caller.epoch, 0):
-            return self
-        server, caller = (
-            await routing.server_of(placement.partition),
-            replace(self.caller, epoch=placement.epoch),
-        )
-        set_caller(caller)
-        return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
-
-    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
-        """Send a query or mutation to the leader, and return its result."""
-        return await self.node.call_leader(request, stale=stale)
-
-    def check_level(self, level: int, what: str) -> None:
-        """Raise `Conflict` if the cluster is below a feature level. `what` names the features, in the plural."""
-        if self.node.level() < level:
-            text = f"{what} require cluster feature level {level}"
-            raise Conflict(f"{text}; first upgrade the nodes that `thaiyyal-node status` lists")
-
-    async def body(self) -> bytes:
-        """Read the whole JSON body. This can fail with status 408, 413, 415 or 429."""
-        request = self.request
-        content_type = request.headers.get("Content-Type")
-        if content_type is not None and content_type != "application/json":
-            _check_content_type(content_type)
-        return await self.server.bodies.read(request)
-
-    async def read(self, kind: type[Body]) -> Body:
-        """Decode the body as a struct, or raise `ApiError`. An empty optional body yields the defaults."""
-        is_optional = self.route.body_optional
-        body = await self.body() if self.request.body_exists or not is_optional else b""
-        await check_depth(body, self.node.settings.json_depth_max)
-        return kind() if is_optional and not body.strip() else reader_of(kind).decode(body)
-
-    async def any_body(self) -> bytes:
-        """Read the whole body, whatever its content type. Routes without authentication have a lower size limit."""
-        return await self.server.bodies.read(self.request, is_open=self.route.permission is Permission.OPEN)
-
-    async def check(self, permission: Permission, thing: PolicyResource) -> None:
-        """Check a permission in addition to that of the route. Raises `Forbidden` or `AgreementNeeded`."""
-        policies = self.home.node.policies
-        if policies is None or not self.caller.asks:
-            if not permits(self.caller, permission):
-                raise Forbidden(describe_missing_permission(self.caller, permission))
-            return
-        await enforce_policy(policies, self.caller, permission, thing)
-
-    async def check_inline_workflow(self) -> None:
-        """Check that the caller may both write and start an inline workflow. Raises the errors of `check`."""
-        await self.check(Permission.WRITE, INLINE_WORKFLOW)
-        await self.check(Permission.START, INLINE_WORKFLOW)
-
-    def query(self) -> dict[str, str]:
-        """Return the query parameters. Unknown and repeated ones are rejected, so that typos are noticed."""
-        values: dict[str, str] = {}
-        text = self.request.rel_url.raw_query_string
-        if not text:
-            return values
-        known = [each["name"] for each in self.route.parameters if each["in"] == "query"]
-        for name, value in parse_qsl(text, keep_blank_values=True, errors="replace"):
-            if name not in known:
-                listed = f"the valid parameters are {', '.join(known)}" if known else "it has no parameters"
-                raise invalid_query(name, f"is not a parameter of this route; {listed}")
-            if name in values:
-                raise invalid_query(name, "is given more than once")
-            if name == "consistency" and STRONG_QUERY in self.route.parameters:
-                STRONG_ONLY.parse(value)
-            values[name] = value
-        return values
-
-
-# `curl -d` labels JSON as a form by default. A real browser form is rejected by the origin check.
-_JSON_CONTENT = re.compile(r"application/(([\w.+-]+\+)?json|x-www-form-urlencoded)\s*(;.*)?", re.IGNORECASE)
-
-
-def _check_content_type(content_type: str) -> None:
-    if _JSON_CONTENT.fullmatch(content_type.strip()):
-        return
-    raise ApiError(
-        "unsupported_media_type",
-        f"the content type is {content_type[:100]}, but this route requires application/json",
-        what_to_do="Send `Content-Type: application/json` (curl: add -H 'content-type: application/json').",
-        headers={"Accept": "application/json"},
-    )
 
 
 @runtime_checkable

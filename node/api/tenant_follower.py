@@ -11,12 +11,12 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, Self, TypeVar, cast
 
 from msgspec.structs import replace
 
 from node.api.dependencies import ApiDependencies
-from node.api.partition_routing import is_repeatable
+from node.api.partition_routing import PartitionRouter, PartitionServer, is_repeatable
 from node.api.tenant_locator import LOOKUP_S, PARTITION_WAIT_S
 from node.caller import ANY_EPOCH, Caller, acting_as, current_caller
 from node.cluster.rpc.forwarding import continuing_in_doubt
@@ -28,19 +28,30 @@ from thaiyyal._backoff import backoff_s
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
-    from node.api.server import ApiServer
-
 T = TypeVar("T")
 
 _WAIT_S_MIN: Final = 0.05
 
 
-class Pursuit:
+class _Server(PartitionServer, Protocol):
+    """The required subset of `node.api.server.ApiServer`."""
+
+    @property
+    def routing(self) -> PartitionRouter[Self]: ...
+
+    @property
+    def follower(self) -> TenantFollower: ...
+
+
+S = TypeVar("S", bound=_Server)
+
+
+class Pursuit(Generic[S]):
     """Follows a tenant from partition to partition, for one call."""
 
-    def __init__(self, server: ApiServer, tenant: str) -> None:
+    def __init__(self, server: S, tenant: str) -> None:
         """Begin after `server` has refused the tenant."""
-        self._routing = server.routing
+        self._routing: PartitionRouter[S] = server.routing
         self._tenant = tenant
         self._partition = server.node.partition.name
         self._epoch = 0
@@ -51,9 +62,7 @@ class Pursuit:
     async def wait(self, error: WrongPartition) -> None:
         """Wait until another try is worthwhile. Raises `Unavailable` if the tenant is paused for too long."""
         locator, now = self._routing.locator, time.monotonic()
-        if (
-            now - self._last_at > LOOKUP_S
-        ):  # The last try was a long wait or a stream, so this is another move.
+        if now - self._last_at > LOOKUP_S:  # After a long wait or a stream, this is another move.
             self._first_at, self._tries = now, 0
         if now - self._first_at >= PARTITION_WAIT_S:
             raise Unavailable(error.message) from None
@@ -65,7 +74,7 @@ class Pursuit:
         placement = locator.placement_of(self._tenant)
         self._partition, self._epoch, self._last_at = placement.partition, placement.epoch, time.monotonic()
 
-    async def next_server(self, error: WrongPartition) -> ApiServer:
+    async def next_server(self, error: WrongPartition) -> S:
         """Return the server for the next try. Raises `Unavailable` or `OutsideRegion`."""
         await self.wait(error)
         return await self._routing.server_of(self._partition)
@@ -75,7 +84,7 @@ class Pursuit:
         is_routed = caller is not None and caller.epoch >= 0 and caller.tenant == self._tenant
         return replace(caller, epoch=self._epoch) if caller is not None and is_routed else caller
 
-    async def run(self, error: WrongPartition, work: Callable[[ApiServer], Awaitable[T]]) -> T:
+    async def run(self, error: WrongPartition, work: Callable[[S], Awaitable[T]]) -> T:
         """Repeat `work` until a partition accepts it. Raises its errors, those of `next_server` or `OutcomeUnknown`."""
         while True:
             self._in_doubt = self._in_doubt or error.in_doubt
@@ -99,7 +108,7 @@ class Pursuit:
 class TenantFollower:
     """Wraps the `Engine` and the `LeaderCaller` of one partition."""
 
-    def __init__(self, server: ApiServer, node: ApiDependencies) -> None:
+    def __init__(self, server: _Server, node: ApiDependencies) -> None:
         self._server = server
         self.node = node
         """The partition's own services, which do not follow."""
@@ -109,7 +118,7 @@ class TenantFollower:
     def __getattr__(self, name: str) -> Any:
         return getattr(self.node.engine, name)
 
-    def _pursuit(self, error: WrongPartition, tenant: str | None = None) -> Pursuit:
+    def _pursuit(self, error: WrongPartition, tenant: str | None = None) -> Pursuit[_Server]:
         """Begin to follow the tenant. Raises `error` if the call is meant for this partition, wherever it lives."""
         caller = current_caller()
         if caller is None or caller.epoch == ANY_EPOCH:
@@ -197,7 +206,7 @@ class TenantFollower:
         """Replace the results at the positions in `left`, which belong to one tenant."""
         pursuit = Pursuit(self._server, requests[left[0]].tenant)
 
-        async def start(server: ApiServer) -> None:
+        async def start(server: _Server) -> None:
             again = [replace(requests[each], by=pursuit.routed(requests[each].by)) for each in left]
             found = await server.follower.node.engine.start(again, wait_s=_left_s(deadline))
             for position, result in zip(left, found, strict=True):

@@ -21,7 +21,7 @@ from node.values.data_subjects import SubjectInvalid
 from node.values.references import fields_of, text_of_element
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 
 def decode_if_classifiable(call: Call, body: bytes) -> Any:

@@ -6,9 +6,9 @@ from typing import Final
 
 import msgspec
 
+from node.api.call import Call
 from node.api.change_requests.capture import CapturedCall
 from node.api.requests.short_ids import execution_id_of, execution_named
-from node.api.server import Call
 from node.api.shared.key_addresses import KeyAddressedParameters
 
 _FIELDS: Final = frozenset({"execution", "executions"})

@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_value
-from node.api.server import Call
 from node.coordinator.idempotency import plain_key
 
 idempotency_key_chars_max: Final = 200

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from aiohttp import web
 
+from node.api.call import Call
 from node.api.connections import describe_http_error
 from node.api.requests.body_receiver import refuse_encoding
 from node.api.responses.problems import ApiError
-from node.api.server import Call
 from node.api.shared.payload_transfers import UPLOAD_S_MAX
 from node.values.references import CHUNK_BYTES
 

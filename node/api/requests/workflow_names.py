@@ -13,7 +13,7 @@ from node.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LABEL_PATTERN, VersionPin, parse_pin, split_name
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 WorkflowName = Annotated[
     str,

@@ -7,10 +7,10 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from msgspec import json as msgspec_json
 
+from node.api.call import Call
 from node.api.consistency import with_failover_hint
 from node.api.responses.problems import problem_object
 from node.api.responses.replies import StreamReply
-from node.api.server import Call
 from node.errors import Overloaded, ThaiyyalError
 
 

@@ -18,7 +18,7 @@ from node.analytics_query import (
     TenantScope,
     result_type_of,
 )
-from node.api.server import Call
+from node.api.call import Call
 from node.caller import DEFAULT_TENANT
 from node.cluster.background import BackgroundService
 from node.cluster.partitions.directory import DEFAULT_PARTITION

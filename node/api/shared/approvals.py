@@ -16,7 +16,7 @@ from node.caller import acting_as
 from node.coordinator.leader.operations.approvals import ApprovalRequestView
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 PATH_QUERY: Final = query(
     "path", TEXT, "For a step inside loops, the item index in each loop, such as `0,2`."

@@ -8,7 +8,7 @@ from typing import Annotated, Final, Generic, NamedTuple
 
 from msgspec.structs import replace
 
-from node.api.server import Call
+from node.api.call import Call
 from node.caller import ANY_EPOCH, acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import A, Query

@@ -12,9 +12,9 @@ from msgspec import Meta, Struct, msgpack
 from msgspec.structs import replace
 
 from node.analytics_query import DataGap, Freshness
+from node.api.call import Call
 from node.api.partition_routing import PARTITION_HEADER
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     query_analytics,

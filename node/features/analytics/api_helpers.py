@@ -8,8 +8,8 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_query
-from node.api.server import Call
 from node.api.shared.times import parse_time_parameter
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.query_router import AnalyticsQueryRouter

@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator
 from io import BytesIO
 from typing import Annotated, Final
 
+from node.api.call import Call
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import Overloaded, ThaiyyalError
 from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23

@@ -16,8 +16,8 @@ from typing import Final
 
 import msgspec
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_query
-from node.api.server import Call
 from node.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Directory, TenantPlacement
 from node.errors import Overloaded, ThaiyyalError, Unavailable

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Final
 
+from node.api.call import Call
 from node.api.responses.event_streams import event_stream
 from node.api.responses.negotiation import etag_matches, parse_accept_header
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import Engine, ForwardingEngine
 from node.features.console import manual

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import execution_field_classifier
 from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import AnyValue, encode_raw_json
@@ -22,7 +23,6 @@ from node.api.responses.render import (
 from node.api.responses.replies import AnyReply, StreamReply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
 from node.features.dead_letters.queries import (

@@ -6,13 +6,13 @@ from typing import Annotated, Final
 
 import msgspec
 
+from node.api.call import Call
 from node.api.openapi.schema import ANY, Json, object_of
 from node.api.requests.bodies import check_depth
 from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import JSON_TYPE, AnyReply, Reply
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.graphql.dispatch import GraphqlBody, dispatch_request
 from node.features.graphql.documents import (

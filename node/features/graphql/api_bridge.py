@@ -17,6 +17,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.change_requests.capture import CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.connections import error_reply
@@ -25,7 +26,7 @@ from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import ApiServer, Call
+from node.api.server import ApiServer
 from node.authorization.permissions import Permission
 from node.caller import acting_as
 from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable

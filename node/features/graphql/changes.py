@@ -19,7 +19,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.api.server import ApiServer, Call
+from node.api.call import Call
+from node.api.server import ApiServer
 from node.authorization.permissions import Permission, permits
 from node.caller import acting_as
 from node.cluster.payloads.masking import recorded_reads

@@ -12,11 +12,11 @@ from msgspec import Meta, Raw, Struct, field
 
 from node.api.auth.authentication import Unauthenticated
 from node.api.auth.request_guard import DocumentsOnly
+from node.api.call import Call
 from node.api.requests.bodies import json_kind
 from node.api.responses.event_streams import check_stream_capacity
 from node.api.responses.problems import ApiError, problem_object
 from node.api.responses.replies import AnyReply, Reply, StreamReply
-from node.api.server import Call
 from node.caller import masked_reads
 from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
 from node.feature_levels import GRAPHQL_LEVEL

@@ -11,13 +11,13 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     Json,
 )
 from node.api.requests.query_parameters import Cursor, Limit
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.errors import Problem, RequestInvalid

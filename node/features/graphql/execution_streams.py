@@ -19,8 +19,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.server import Call
 from node.errors import Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge
 from node.features.graphql.changes import TICK_S, TRIES_MAX

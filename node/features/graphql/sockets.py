@@ -19,13 +19,13 @@ from multidict import CIMultiDict
 
 from node.api.audit.call_reports import audit_report_of
 from node.api.auth.authentication import Unauthenticated
+from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.requests.bodies import check_depth, reader_of
 from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, SocketReply
 from node.api.router import Route
-from node.api.server import Call
 from node.caller import set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.errors import Forbidden, OutcomeUnknown, OutsideRegion, Overloaded, ThaiyyalError, Unavailable

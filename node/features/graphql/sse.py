@@ -11,8 +11,8 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
+from node.api.call import Call
 from node.api.responses.replies import StreamReply
-from node.api.server import Call
 from node.errors import ThaiyyalError
 from node.features.graphql.dispatch import SubscriptionStream
 from node.features.graphql.resolver.messages import GraphqlResult

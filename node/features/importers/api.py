@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import RequestInvalid, TooLarge
 from node.features.importers.background import ImportService

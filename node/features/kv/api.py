@@ -10,6 +10,7 @@ from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
 from msgspec.structs import asdict, replace
 
+from node.api.call import Call
 from node.api.change_requests.capture import BodyClassification
 from node.api.consistency import stale_read_headers
 from node.api.openapi.schema import (
@@ -22,7 +23,6 @@ from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import value_json
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import A, Query

@@ -6,9 +6,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.problems import invalid_value
-from node.api.server import Call
 from node.errors import Conflict
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import NewDataKey

@@ -13,6 +13,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Raw, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText, WorkflowObject
 from node.api.requests.idempotency import call_fingerprint
@@ -20,7 +21,6 @@ from node.api.requests.workflow_names import workflow_id_of
 from node.api.responses.problems import invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.errors import Conflict, NotFound, Problem, RequestInvalid

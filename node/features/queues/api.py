@@ -11,13 +11,13 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
 )
 from node.api.requests.bodies import ClaimedBy, OperationBody, ReasonText
 from node.api.responses.problems import ApiError
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import BreakerView, ForcedState, QueueView

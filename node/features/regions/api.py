@@ -9,11 +9,11 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.idempotency import call_fingerprint
 from node.api.responses.problems import ApiError
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
 from node.feature_levels import REGIONS_LEVEL

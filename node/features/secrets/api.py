@@ -6,9 +6,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.requests.bodies import ShortText
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.vault_manager import SECRET_BYTES_MAX, EncryptionOverview, SecretView, check_secret_name

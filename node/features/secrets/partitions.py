@@ -13,7 +13,7 @@ from node.cluster.vault_manager import EncryptionOverview, VaultManager
 from node.errors import Conflict, Unavailable
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 OVERVIEW: Final = "vault.overview"
 _OVERVIEW_S: Final = 10.0

@@ -13,6 +13,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
@@ -22,7 +23,6 @@ from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.authorization import evaluator

@@ -24,7 +24,7 @@ from node.features.templates.state import BUILT_IN
 from node.features.templates.storage import CatalogueManifest, read_stored_file
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 ANY: Final = "-"
 """The catalogue name that stands for whichever catalogue has the template."""

@@ -20,7 +20,7 @@ from node.features.templates.gallery import GalleryTemplate, LoadedCatalogue, ca
 from node.features.templates.render import TemplateFacet, TemplateMatches
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
 
 facets_max: Final = 50
 """The number of values returned per facet. The most frequent ones are chosen."""

@@ -13,6 +13,7 @@ from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
 from node import clocks
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
@@ -26,7 +27,6 @@ from node.api.responses.problems import ApiError, invalid_query, invalid_value
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as

@@ -10,11 +10,11 @@ from typing import Annotated, Final
 from msgspec import Meta
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.requests.idempotency import key_as_sent
 from node.api.responses.problems import invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
-from node.api.server import Call
 from node.authorization.permissions import Permission, permits
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_23

@@ -6,10 +6,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from node import clocks
+from node.api.call import Call
 from node.api.requests.bodies import encode_raw_json
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
-from node.api.server import Call
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.features.triggers.definition import (

@@ -9,11 +9,12 @@ from dataclasses import MISSING, fields, replace
 import pytest
 
 from node.api.auth.authentication import Authenticator
+from node.api.call import Call
 from node.api.dependencies import ApiDependencies
 from node.api.responses.event_streams import event_stream
 from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
-from node.api.server import ApiServer, Call
+from node.api.server import ApiServer
 from node.api.settings import ApiSettings
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import Directory, Partition, TenantPlacement

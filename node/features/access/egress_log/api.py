@@ -9,10 +9,10 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.responses.json_types import render
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.permissions import Permission
 from node.authorization.policies import PoliciesInvalid, parse_policies, rules_bytes_max

@@ -11,12 +11,12 @@ from typing import Annotated, Final, cast
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ShortText, WorkflowId
 from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
 from node.api.responses.problems import invalid_query
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import (
     CLUSTER,
     INLINE_WORKFLOW,

@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.change_requests.capture import CapturedCall
 from node.api.openapi.schema import (
     VALIDATED_UPDATE_PROBLEMS,
@@ -20,7 +21,6 @@ from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import invalid_value
 from node.api.responses.replies import AnyReply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.access import ALL

@@ -10,9 +10,9 @@ from msgspec import Struct
 from node.api.auth.authentication import SESSION_PREFIX
 from node.api.auth.jwt_tokens import LEEWAY_S
 from node.api.auth.local_access import PREFIX as LOCAL_PREFIX
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.access import api_tokens
 from node.errors import Conflict

@@ -15,11 +15,11 @@ from msgspec import Meta, Struct
 from node.api.auth.authentication import CREDENTIAL_CHARS_MAX, AuthenticatedIdentity, NoRoleAssigned
 from node.api.auth.oidc_client import DeviceCode, DeviceLoginPending, OidcClient, OidcLogin
 from node.api.auth.origins import OriginPolicy
+from node.api.call import Call
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import Caller, set_caller
 from node.coordinator.interface.access import ALL_TENANTS

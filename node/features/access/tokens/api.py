@@ -10,6 +10,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.api.auth.authentication import TENANT_NAME
+from node.api.call import Call
 from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
 )
@@ -17,7 +18,6 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.api.shared.queries import ListPermissions
 from node.authorization.permissions import ROLES, Permission, list_permissions

@@ -6,10 +6,10 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Struct
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.authorization.step_evaluator import StepPrincipal
 from node.features.access.workload_identity import documents

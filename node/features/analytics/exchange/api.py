@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from node.analytics_query import AnalyticsQuery, AnalyticsResult, Freshness, TenantScope
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     UPDATE_PROBLEMS,
@@ -25,7 +26,6 @@ from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, StreamReply, header_lines
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     tenant_scope_of,

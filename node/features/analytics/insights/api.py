@@ -13,12 +13,12 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
+from node.api.call import Call
 from node.api.requests.query_parameters import IfInvalid
 from node.api.responses.json_types import render
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, query_analytics
 from node.authorization.permissions import Permission
 from node.features.analytics.api_helpers import Period

@@ -12,6 +12,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
 )
@@ -19,7 +20,6 @@ from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.json_types import render
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import tenant_scope_of
 from node.authorization.permissions import Permission
 from node.errors import Problem, RequestInvalid

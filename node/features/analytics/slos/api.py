@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.analytics_query import Freshness, TenantScope
+from node.api.call import Call
 from node.api.openapi.schema import (
     VALIDATED_UPDATE_PROBLEMS,
 )
@@ -18,7 +19,6 @@ from node.api.responses.json_types import render
 from node.api.responses.problems import invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     merge_freshness,

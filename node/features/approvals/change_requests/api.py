@@ -6,12 +6,12 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
 )
 from node.api.responses.problems import ApiError
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.approvals import PATH_QUERY, approval_query_of
 from node.authorization.permissions import Permission
 from node.coordinator.interface.access import AGREED, WAITING

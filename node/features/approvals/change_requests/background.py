@@ -20,11 +20,12 @@ from msgspec.structs import replace
 
 from node.api.audit.call_reports import describe_failed_reply, is_internal_error
 from node.api.auth.authentication import AuthenticatedIdentity
+from node.api.call import Call
 from node.api.change_requests.business_keys import without_business_keys
 from node.api.change_requests.capture import CallReplayer, CapturedCall, capture_call
 from node.api.requests.idempotency import idempotency_key_chars_max
 from node.api.responses.replies import AnyReply
-from node.api.server import ApiServer, Call
+from node.api.server import ApiServer
 from node.api.shared.execution_ids import resolve_execution_id
 from node.beat import until_beat
 from node.caller import DRY_RUN, Caller, acting_as

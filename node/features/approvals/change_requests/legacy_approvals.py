@@ -5,7 +5,7 @@ The leader may not support `GetApproval` then. It can list approvals, and none o
 
 from __future__ import annotations
 
-from node.api.server import Call
+from node.api.call import Call
 from node.api.shared.queries import GetApproval
 from node.coordinator.interface.approvals import WAITING
 from node.coordinator.interface.executions import NIL

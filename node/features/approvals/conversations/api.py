@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import execution_field_classifier
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import LoopPath, ShortText, encode_json_value
@@ -17,7 +18,6 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.queries import GetApproval
 from node.authorization.permissions import Permission
 from node.coordinator.interface.approvals import CLARIFICATION_REQUESTED, DELEGATED, REPLIED

@@ -13,6 +13,7 @@ import hmac
 from typing import Final
 
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
+from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.openapi.schema import TEXT, query
 from node.api.responses.problems import ApiError, invalid_value
@@ -20,7 +21,6 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
-from node.api.server import Call
 from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.authorization.permissions import Permission
 from node.caller import LINK, Caller, acting_as, set_caller

@@ -15,10 +15,10 @@ from msgspec import Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.senders.parsing import TooManyFormFields, begins_as_json, parse_body, parse_urlencoded
-from node.api.server import Call
 from node.api.shared.queries import GetApproval, SendSignalToStep
 from node.caller import LINK, Caller, acting_as
 from node.coordinator.interface.approvals import DECIDED, TIMED_OUT, WAITING

@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.responses.replies import StreamReply, header_lines
-from node.api.server import Call
 from node.api.shared.payload_transfers import PayloadTransferLimits
 from node.caller import acting_as, current_caller
 from node.coordinator.interface.leader import ApprovalRequestView

@@ -8,9 +8,9 @@ from html import escape
 from importlib.resources import files
 from typing import Final
 
+from node.api.call import Call
 from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.replies import Reply
-from node.api.server import Call
 
 _PAGE: Final = (
     '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'

@@ -6,7 +6,7 @@ import asyncio
 from typing import Final
 
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
-from node.api.server import Call
+from node.api.call import Call
 from node.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.vault_manager import KeyMissing, VaultManager

@@ -16,10 +16,10 @@ from typing import Final
 from aiohttp import BodyPartReader, web
 from aiohttp.http import HttpProcessingError
 
+from node.api.call import Call
 from node.api.requests.body_receiver import refuse_encoding
 from node.api.responses.problems import ApiError
 from node.api.senders.parsing import percent_decoded
-from node.api.server import Call
 from node.api.shared.payload_transfers import (
     UPLOAD_S_MAX,
     PayloadTransferLimits,

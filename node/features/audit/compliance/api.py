@@ -14,6 +14,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from node.api.auth.authentication import TENANT_NAME
+from node.api.call import Call
 from node.api.openapi.schema import (
     TEXT,
     Json,
@@ -22,7 +23,6 @@ from node.api.openapi.schema import (
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.interface.audit import DONE, ReportedCall

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     COUNT,
     TEXT,
@@ -23,7 +24,6 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION

@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission, permits
 from node.caller import ANY_EPOCH, set_caller

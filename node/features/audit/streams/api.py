@@ -12,13 +12,13 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     UPDATE_PROBLEMS,
 )
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import (
     UnavailablePartitions,
     gather_partitions,

@@ -14,10 +14,10 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.responses.problems import ApiError
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.admin import MemberView
 from node.errors import NotFound, Problem

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec import json as msgspec_json
 
 from node import features
+from node.api.call import Call
 from node.api.openapi.schema import TEXT, query
 from node.api.requests.body_receiver import INLINE_DECODE_BYTES_MAX
 from node.api.responses.json_types import render
@@ -18,7 +19,6 @@ from node.api.responses.negotiation import parse_accept_header
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import ForwardingEngine

@@ -10,11 +10,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
 from node.api.auth.authentication import TENANT_NAME
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.usage import DAY_S

@@ -6,10 +6,10 @@ from typing import Annotated
 
 from msgspec import Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.responses.json_types import render
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import Day

@@ -13,12 +13,12 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.analytics_query import OUTSIDE_REGION, PARTITION_UNAVAILABLE, DataGap, Freshness
+from node.api.call import Call
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.responses.problems import invalid_query
 from node.api.responses.replies import AnyReply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, merge_freshness, query_analytics, tenant_scope_of
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission

@@ -8,8 +8,8 @@ from typing import Annotated, Any
 from msgspec import Struct
 
 from node.analytics_query import Freshness
+from node.api.call import Call
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.analytics import (
     ANALYTICS_PROBLEMS,
     merge_freshness,

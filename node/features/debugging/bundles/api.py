@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Any, Final
 
+from node.api.call import Call
 from node.api.requests.query_parameters import BooleanFlag, Parse
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.step_logs import StepLogSource
 from node.authorization.permissions import Permission
 from node.caller import masked_reads

@@ -9,6 +9,7 @@ from typing import Annotated, Final, TypeVar
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.requests.bodies import ShortText
 from node.api.requests.query_parameters import Parse
 from node.api.requests.short_ids import execution_id_of
@@ -16,7 +17,6 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large

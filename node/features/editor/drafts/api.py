@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, field
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
 )
@@ -16,7 +17,6 @@ from node.api.requests.query_parameters import Parse
 from node.api.responses.problems import invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import person_of
 from node.errors import TooLarge

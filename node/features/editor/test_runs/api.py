@@ -11,6 +11,7 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import classify_body_inputs, decode_if_classifiable
 from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
@@ -23,7 +24,6 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission

@@ -12,8 +12,8 @@ from typing import Final, Self
 
 import msgspec
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError
-from node.api.server import Call
 from node.cluster.background import NodeContext
 from node.errors import Problem, TooLarge, Unavailable
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from node.api.server import Call
+from node.api.call import Call
 from node.cluster.payloads.queries import GetInputClassification
 from node.errors import RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL

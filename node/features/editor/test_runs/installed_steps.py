@@ -6,7 +6,7 @@ import asyncio
 import re
 from typing import Final
 
-from node.api.server import Call
+from node.api.call import Call
 from node.language.packages.descriptions import PackageDescription, Schema
 from node.language.packages.step_data import code_fields
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.api.call import Call
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.features.executions.blockers.queries import ListBlockers

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import decode_if_classifiable, execution_field_classifier
 from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
@@ -39,7 +40,6 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.key_addresses import KeyAddressedParameters
 from node.api.shared.queries import SendSignal, SendSignalByKey, SendSignalToStep
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource

@@ -7,11 +7,11 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.requests.bodies import InputsObject, encode_raw_inputs
 from node.api.requests.workflow_names import VersionOrLabel
 from node.api.responses.problems import ApiError
-from node.api.server import Call
 from node.api.shared.key_addresses import find_by_address
 from node.api.shared.queries import SendSignalByKey
 from node.authorization.evaluator import PolicyResource

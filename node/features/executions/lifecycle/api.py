@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.consistency import check_not_cut_off, stale_read_headers
 from node.api.openapi.schema import CREATE_PROBLEMS, Json
 from node.api.requests.consistency import Consistency
@@ -28,7 +29,6 @@ from node.api.responses.render import (
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.queries import GetHistory, ListExecutions
 from node.api.shared.times import parse_time_parameter
 from node.api.signatures import Response

@@ -14,13 +14,14 @@ from typing import Annotated, Final, Literal, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import classify_body_inputs, decode_if_classifiable
 from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
 from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject, encode_raw_inputs
 from node.api.requests.workflow_names import VersionOrLabel, WorkflowName, check_labels_supported
 from node.api.responses.problems import ApiError, invalid_value
-from node.api.server import ApiServer, Call
+from node.api.server import ApiServer
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.cluster.payloads.queries import GetInputClassification

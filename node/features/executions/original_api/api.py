@@ -23,6 +23,7 @@ import msgspec
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.ids import new_execution_id, new_workflow_id
 from node.api.openapi.schema import ANY, TEXT, Json, object_of, ref
 from node.api.requests.bodies import check_depth
@@ -30,7 +31,6 @@ from node.api.responses.problems import PROBLEM_TYPE, ApiError, problem_object, 
 from node.api.responses.replies import AnyReply, Reply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Handler, Route
-from node.api.server import Call
 from node.api.shared.queries import (
     DeleteWorkflowMutation,
     GetWorkflow,

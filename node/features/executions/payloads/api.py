@@ -17,12 +17,13 @@ from urllib.parse import quote
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.requests.query_parameters import IfInvalid
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.responses.replies import AnyReply, Reply, StreamReply, header_lines
 from node.api.router import Route
-from node.api.server import ApiServer, Call
+from node.api.server import ApiServer
 from node.api.shared.approvals import PATH_QUERY, fetch_approval
 from node.api.shared.payload_transfers import (
     PayloadTransferLimits,

@@ -7,6 +7,7 @@ from typing import Annotated, Final, NotRequired, TypedDict
 
 from msgspec import Meta, Raw, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import Json
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.requests.query_parameters import IfInvalid, Parse
@@ -15,7 +16,6 @@ from node.api.responses.problems import invalid_query
 from node.api.responses.render import value_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import usage_object

@@ -10,13 +10,13 @@ from typing import Annotated, Final
 from msgspec import Meta
 from msgspec import json as msgspec_json
 
+from node.api.call import Call
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.event_streams import event_stream
 from node.api.responses.json_types import render
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.queries import GetHistory
 from node.authorization.permissions import Permission
 from node.caller import masked_reads

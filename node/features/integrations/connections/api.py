@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
@@ -18,7 +19,6 @@ from node.api.requests.bodies import ShortText, reader_of
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.replies import as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.coordinator.interface.resources import StoredConnection

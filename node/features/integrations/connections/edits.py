@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from msgspec import json
 
-from node.api.server import Call
+from node.api.call import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.step_validation import CONNECTION_NAME

@@ -12,12 +12,12 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.partitions import gather_partitions, query_partition
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.api.signatures import Response

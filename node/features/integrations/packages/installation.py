@@ -34,7 +34,7 @@ from node.language.packages.descriptions import PackageDescription
 from node.worker.hosts.interfaces import HostFailed
 
 if TYPE_CHECKING:
-    from node.api.server import Call
+    from node.api.call import Call
     from node.features.integrations.packages.api import PackageBody, WheelSent
     from node.features.integrations.packages.background import PackageService
 

@@ -7,9 +7,9 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.errors import NotFound

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError
-from node.api.server import Call
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.daemon_threads import run_in_daemon_thread
 from node.errors import StorageFull

@@ -6,7 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.analytics_query import NOT_SIMULATED, AnalyticsResult, TenantScope
-from node.api.server import Call
+from node.api.call import Call
 from node.api.shared.analytics import AnalyticsQueryService, query_analytics, with_other_partitions
 from node.caller import acting_as
 from node.features.optimizer.simulation.analytics_queries import (

@@ -9,10 +9,10 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
 from node.cluster.partitions.directory import DEFAULT, Partition, Survival

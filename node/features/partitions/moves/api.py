@@ -9,11 +9,11 @@ from typing import Annotated, Final, Literal
 from msgspec import Struct
 
 from node.api.auth.authentication import TENANT_NAME
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.cluster.partitions.calls import PartitionCalls

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import ShortText
 from node.api.requests.workflow_names import VERSION_QUERY, workflow_reference_of
@@ -13,7 +14,6 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.coordinator.interface.tables import encode

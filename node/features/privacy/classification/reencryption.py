@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.api.server import Call
+from node.api.call import Call
 from node.coordinator.interface.state import Execution, decode_execution, encode_execution, values_of
 from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, TooLarge

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
@@ -21,7 +22,6 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.permissions import Permission
 from node.caller import acting_as

@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.responses.problems import invalid_value
-from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.caller import DRY_RUN
 from node.errors import Conflict

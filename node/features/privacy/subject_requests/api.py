@@ -16,12 +16,12 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
+from node.api.call import Call
 from node.api.requests.bodies import ShortText, reader_of
 from node.api.responses.problems import ApiError, invalid_value, problem_object
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, StreamReply, as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
 from node.caller import ANY_EPOCH, acting_as

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.templates.instantiation.bodies import (
     TemplateInstallBody,

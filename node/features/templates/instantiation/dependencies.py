@@ -7,7 +7,7 @@ import re
 from contextlib import aclosing
 from pathlib import Path
 
-from node.api.server import Call
+from node.api.call import Call
 from node.errors import NotFound
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.features.integrations.sources.installer import install, scratch_folder

@@ -8,11 +8,11 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.change_requests.capture import CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.requests.request import ApiRequest
 from node.api.responses.replies import Reply
-from node.api.server import Call
 from node.caller import acting_as
 from node.errors import Unavailable
 from node.features.templates.instantiation.messages import BuiltWorkflow, MissingRequirement

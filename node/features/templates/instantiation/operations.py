@@ -10,10 +10,10 @@ import msgspec
 from msgspec import Raw
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.requests.idempotency import key_as_sent
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, as_json
-from node.api.server import Call
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as

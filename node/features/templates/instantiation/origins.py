@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from node.api.call import Call
 from node.api.requests.workflow_names import workflow_id_of
-from node.api.server import Call
 from node.api.shared.queries import GetWorkflow
 from node.coordinator.interface.views import WorkflowView
 from node.errors import NotFound, RequestInvalid

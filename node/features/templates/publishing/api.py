@@ -6,12 +6,12 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.render import value_json
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
 from node.feature_levels import TEMPLATES_LEVEL

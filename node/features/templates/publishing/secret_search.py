@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import json
 
-from node.api.server import Call
+from node.api.call import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.errors import Forbidden, Overloaded, TooLarge

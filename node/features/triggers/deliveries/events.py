@@ -6,6 +6,7 @@ import contextlib
 from functools import partial
 from typing import Final
 
+from node.api.call import Call
 from node.api.change_requests.body_classification import input_subject_digests
 from node.api.change_requests.capture import BodyClassification
 from node.api.ids import new_execution_id
@@ -14,7 +15,6 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.senders.cloud_events import CloudEvent, EventInvalid, read_events
 from node.api.senders.parsing import header_map
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.cluster.payloads.queries import GetInputClassification

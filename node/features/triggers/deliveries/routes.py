@@ -13,12 +13,12 @@ from contextlib import suppress
 from typing import Final
 
 from node import clocks
+from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, add_headers, as_json
 from node.api.router import Route
 from node.api.senders.parsing import TooManyFormFields, header_map
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import Caller, set_caller
 from node.errors import (

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError
 from node.api.senders.parsing import TooManyFormFields
-from node.api.server import Call
 from node.caller import Caller
 from node.coordinator.interface.views import ExecutionView, StartRequest
 from node.errors import (

@@ -7,12 +7,12 @@ import hmac
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from node.api.call import Call
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import Reply
 from node.api.senders.challenges import challenge_reply
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureInvalid, check_scheme, verify_signature
-from node.api.server import Call
 from node.errors import (
     NotFound,
 )

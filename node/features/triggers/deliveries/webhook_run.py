@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError, invalid_value
@@ -16,7 +17,6 @@ from node.api.senders import slack
 from node.api.senders.deliveries import ParsedDelivery, read_delivery
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
-from node.api.server import Call
 from node.caller import Caller
 from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
 from node.coordinator.interface.views import TERMINAL, ExecutionView, StartRequest

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.workflow_names import WorkflowName
 from node.api.responses.problems import invalid_value
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.features.triggers.failure_handlers.queries import (
     FailureHandlerView,

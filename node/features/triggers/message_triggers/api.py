@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import ShortText
@@ -16,7 +17,6 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import to_json_data
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid

@@ -10,6 +10,7 @@ from typing import Annotated, Any
 from msgspec import Struct
 
 from node import clocks
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import ShortText
 from node.api.requests.query_parameters import Cursor, Limit
@@ -18,7 +19,6 @@ from node.api.responses.render import to_json_data
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.errors import NotFound, RequestInvalid
 from node.feature_levels import LEVEL_0_23

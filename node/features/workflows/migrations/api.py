@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText
 from node.api.requests.idempotency import idempotency_key_of
@@ -15,7 +16,6 @@ from node.api.requests.short_ids import execution_named
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import as_json
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.permissions import Permission
 from node.errors import Problem

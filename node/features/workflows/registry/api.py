@@ -13,6 +13,7 @@ from msgspec import Meta, Raw, Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import (
     ReasonText,
@@ -35,7 +36,6 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.api.shared.queries import (
     DeleteWorkflowMutation,
     GetWorkflow,

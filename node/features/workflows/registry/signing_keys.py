@@ -8,11 +8,11 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
 from node.errors import AgreementNeeded, Conflict

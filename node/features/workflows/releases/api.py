@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Raw, Struct
 
+from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.requests.bodies import ReasonText, WorkflowObject
 from node.api.requests.idempotency import call_fingerprint
@@ -16,7 +17,6 @@ from node.api.requests.workflow_names import LabelName, VersionOrLabel, check_la
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import Compatibility
 from node.features.workflows.releases import queries as q

@@ -9,9 +9,9 @@ from typing import Annotated, Final, Self
 
 from msgspec import UNSET, Raw, Struct, UnsetType
 
+from node.api.call import Call
 from node.api.requests.bodies import WorkflowObject
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.coordinator.interface.definitions import CheckReport
 from node.errors import Problem

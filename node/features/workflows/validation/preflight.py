@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from node.api.call import Call
 from node.api.requests.bodies import without_lone_surrogates
-from node.api.server import Call
 from node.api.shared.queries import GetWorkflow
 from node.authorization.evaluator import CLUSTER, PolicyResource
 from node.authorization.permissions import Permission

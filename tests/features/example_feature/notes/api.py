@@ -7,10 +7,10 @@ from typing import Final
 from msgspec import Struct
 from node.features.notes.queries import GetNote, NoteView, PutNote
 
+from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.requests.bodies import AnyValue, encode_raw_json
 from node.api.router import Route
-from node.api.server import Call
 from node.authorization.permissions import Permission
 
 TAG: Final = "notes"

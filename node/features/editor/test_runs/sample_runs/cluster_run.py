@@ -9,10 +9,10 @@ from typing import Annotated, Any, Final, TypedDict, cast
 import msgspec
 from msgspec.structs import replace
 
+from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.render import value_json
 from node.api.responses.replies import Reply, as_json
-from node.api.server import Call
 from node.authorization.permissions import Permission
 from node.caller import acting_as, current_caller
 from node.cluster.background import BackgroundService
