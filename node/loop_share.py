@@ -21,7 +21,7 @@ SLICE_UNITS: Final = 64
 """The size of a slice while another partition is active, about 2 ms of work."""
 LONG_SLICE_UNITS: Final = 512
 """The size of a slice while the other partitions are idle. It costs no throughput, and lets their heartbeats pass."""
-REQUEST_UNITS: Final = 8
+REQUEST_UNITS: Final = 16
 """The work of receiving one request and responding to it."""
 GAP_ITERATIONS: Final = 4
 """The iterations of the loop between two slices. They take only microseconds if no other work is ready."""
