@@ -36,7 +36,7 @@ from benchmarks.harness.node_under_test import running_nodes
 from benchmarks.harness.partitions import call, create_partition, poll, wait_for_voters, with_header
 from benchmarks.harness.report import machine, print_table
 from benchmarks.harness.workloads import Workload, batch_body, one_task, registration, start_body
-from node.loop_share import ACTIVE_S
+from node.coordinator.loop_share import ACTIVE_S
 
 SLOTS: Final = 2
 QUIET_PER_S: Final = 20

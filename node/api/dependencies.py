@@ -21,11 +21,11 @@ from node.cluster.payloads.value_crypto import ValueCrypto
 from node.cluster.rpc.queries import LeaderCaller
 from node.cluster.vault_manager import VaultManager
 from node.coordinator.engine import Engine
+from node.coordinator.loop_share import LoopShare
 from node.coordinator.payload_validation import PayloadChecker
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
-from node.loop_share import LoopShare
 from node.telemetry.tracing import Tracer
 from node.worker.python_steps.module_inventory import StepModule
 

@@ -56,6 +56,7 @@ from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_call
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.coordinator.engine import Engine
+from node.coordinator.loop_share import REQUEST_UNITS
 from node.errors import (
     AgreementNeeded,
     NotFound,
@@ -64,7 +65,6 @@ from node.errors import (
     WrongPartition,
     without_frames,
 )
-from node.loop_share import REQUEST_UNITS
 from node.tcp_listener import TcpListener, listen
 from node.telemetry.http_spans import server_attributes
 from node.telemetry.logs import logged_partition

@@ -9,6 +9,7 @@ Start with coordinator.py, which assembles the components of one node. engine.py
 - prediction/: duration estimates
 - replica.py: the Raft state machine on every replica
 - definition_cache.py, compiler.py, payload_validation.py: turn a payload into a compiled definition, or its problems
+- loop_share.py: divides the event loop among the partitions of a node
 - inprocess.py: runs the core alone in one process, for `run --local`
 
 The first two packages are the **pure core**. Apart from the stores, they use no clock, randomness or I/O, so the same

@@ -35,6 +35,7 @@ from node.cluster.vault_manager import VaultManager
 from node.cluster.vault_rows import ROWS
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.loop_share import LoopShare
 from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
 from node.features import background_services, leader_request_types, schema
 from node.identity.authority import fingerprint
@@ -44,7 +45,6 @@ from node.identity.join_server import JoinServer
 from node.identity.join_tokens import JoinToken
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
-from node.loop_share import LoopShare
 from node.process.api_endpoint import ApiEndpoint
 from node.process.bootstrap import is_founding, record_log_started
 from node.process.lifecycle import NodeLifecycle

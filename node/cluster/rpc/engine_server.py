@@ -35,6 +35,7 @@ from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.leader.command_log import has_committed
+from node.coordinator.loop_share import REQUEST_UNITS
 from node.errors import (
     Conflict,
     NotFound,
@@ -47,7 +48,6 @@ from node.errors import (
     WrongPartition,
 )
 from node.identity.node_roles import role_forbidden_error
-from node.loop_share import REQUEST_UNITS
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 

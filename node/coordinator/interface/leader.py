@@ -21,4 +21,5 @@ from node.coordinator.leader.reads.duration_cache import (
     input_size_of,
 )
 from node.coordinator.leader.reads.execution_reads import running_per_leader
+from node.coordinator.loop_share import SLICE_UNITS
 from node.coordinator.replica import Replica

@@ -13,6 +13,7 @@ import msgspec
 
 from node.caller import Caller, LoggedCaller
 from node.coordinator.clock import ClusterClock
+from node.coordinator.loop_share import SLICE_UNITS, LoopShare
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandResponse
@@ -27,7 +28,6 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
-from node.loop_share import SLICE_UNITS, LoopShare
 from raft import errors as raft_errors
 
 log = logging.getLogger(__name__)

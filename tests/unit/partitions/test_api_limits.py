@@ -18,8 +18,8 @@ from node.api.server import ApiServer
 from node.api.settings import ApiSettings
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import Directory, Partition, TenantPlacement
+from node.coordinator.loop_share import LONG_SLICE_UNITS, SLICE_UNITS, LoopShare
 from node.features.graphql.background import GraphqlJobLimit
-from node.loop_share import LONG_SLICE_UNITS, SLICE_UNITS, LoopShare
 from tests.waiting import until
 
 BUSY = Partition(1, "busy")

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from node.coordinator.leader.proposer import Proposer
+from node.coordinator.loop_share import ACTIVE_S, LONG_SLICE_UNITS, PAUSE_S, SLICE_UNITS, LoopShare
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.loop_share import ACTIVE_S, LONG_SLICE_UNITS, PAUSE_S, SLICE_UNITS, LoopShare
 from node.process.threads import PartitionThreads
 from node.telemetry.logs import logged_partition
 from tests.unit.coordinator.plans import chain

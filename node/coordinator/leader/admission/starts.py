@@ -36,6 +36,7 @@ from node.coordinator.leader.versions.definition_checks import (
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.leader.versions.registry import WorkflowRegistry
+from node.coordinator.loop_share import SLICE_UNITS
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.extension_points import VersionRouter
@@ -67,7 +68,6 @@ from node.feature_levels import (
     LABELS_LEVEL,
     LEVEL_0_23,
 )
-from node.loop_share import SLICE_UNITS
 from node.telemetry.trace_ids import normalize_trace
 from node.tenants import key_of
 from node.values.encrypted_format import blank_opaque_values

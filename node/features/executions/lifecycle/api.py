@@ -34,6 +34,7 @@ from node.api.shared.times import parse_time_parameter
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.caller import acting_as, masked_reads
+from node.coordinator.interface.leader import SLICE_UNITS
 from node.coordinator.interface.tables import LEVEL
 from node.coordinator.interface.views import (
     TERMINAL,
@@ -73,7 +74,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.loop_share import SLICE_UNITS
 from node.pages import Page
 
 TAG: Final = "executions"
