@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import math
 import random
@@ -22,7 +23,16 @@ from lab.cluster import Cluster
 from lab.faults import AFTER_GONE, GONE, Field, single, stops_all, strike
 from lab.health import Health, find_leaks, read_health
 from lab.nodes import NodeTrouble
-from lab.partitions import MOVES, finish_moves, judge_moves, move_repeatedly, moves_in, replica_folders
+from lab.partitions import (
+    COPY_S,
+    MOVES,
+    finish_moves,
+    judge_moves,
+    move_repeatedly,
+    moves_in,
+    replica_folders,
+    wait_for_second_copy,
+)
 from lab.record import Recorder, read_history
 from lab.replicas import differences
 from lab.report import page
@@ -135,7 +145,9 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
                     tasks.create_task(workload.client(run, number), name=f"{workload.name}.{number}")
             tasks.create_task(probe_nodes(run), name="knock")
             tasks.create_task(probe(run, run.addresses, run.token), name="probe")
-            tasks.create_task(_faults(run, field, plan, possible), name="faults")
+            tasks.create_task(
+                _faults(run, field, plan, possible, tenant if cluster.partitions else ""), name="faults"
+            )
             if cluster.partitions:
                 tasks.create_task(move_repeatedly(run, tenant, cluster.partitions), name=MOVES)
         await field.mend()
@@ -152,7 +164,7 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
         await api.close()
 
 
-async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -> None:
+async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str], moving_tenant: str) -> None:
     """Inject faults in sequence until the time is up, then stop the clients."""
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -164,6 +176,10 @@ async def _faults(run: Run, field: Field, plan: Plan, possible: Sequence[str]) -
         while (left := until - loop.time()) > 0 or gone_at < math.inf:
             due = began + count * plan.every_s if plan.every_s else 0.0
             await asyncio.sleep(min(max(due - loop.time(), field.rng.uniform(*PAUSE_S)), left))
+            if moving_tenant:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(min(until - loop.time(), COPY_S)):
+                        await wait_for_second_copy(run, moving_tenant)
             if loop.time() >= gone_at:
                 name, names, gone_at = GONE, [name for name in names if name in AFTER_GONE], math.inf
                 # regardless of how long the previous fault took

@@ -20,6 +20,8 @@ from lab.record import Unknown
 MOVES: Final = "moves"
 """The name of the moves in the history and in the verdicts."""
 REST_S: Final = (0.5, 4.0)
+COPY_S: Final = 45.0
+"""The longest time for which the next fault waits for a copy."""
 END_S: Final = 120.0
 """The time in which the last move must end, once the faults have been reverted."""
 
@@ -79,6 +81,20 @@ async def move_repeatedly(run: Run, tenant: str, partitions: Sequence[str]) -> N
                     rng.choice(run.nodes), "POST", f"/v1/tenants/{tenant}/move", {"to": target}
                 )
                 run.record.write("faults", "fault", value=f"tenant moves: {status['partition']} to {target}")
+
+
+async def wait_for_second_copy(run: Run, tenant: str) -> None:
+    """Wait while a move copies the tenant again, because a fault has interrupted it.
+
+    Between regions, a copy takes longer than the source's leader lasts under constant faults. Without this wait, no
+    move would reach its pause, which the next fault now hits.
+    """
+    for node in itertools.cycle(list(run.nodes)):
+        with contextlib.suppress(ApiFailed, Unknown):
+            move = (await run.api.call(node, "GET", f"/v1/tenants/{tenant}"))["move"]
+            if move is None or move["attempt"] == 1 or move["phase"] not in ("starting", "copying"):
+                return
+        await asyncio.sleep(0.1)
 
 
 async def finish_moves(run: Run, tenant: str) -> None:

@@ -1,9 +1,12 @@
 """A tenant's live executions, keys, values and dead letters keep working after it has moved."""
 
+import contextlib
 import json
 import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
+from itertools import cycle, pairwise
 
 import pytest
 
@@ -37,7 +40,11 @@ WORKFLOWS = {
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     directory = tmp_path_factory.mktemp("moved-state")
-    with running_cluster(directory, voters=1, env={VARIABLE: new_key_text(os.urandom(32))}) as cluster:
+    options, env = (
+        ["--load", "tests.process.partitions.gated_steps"],
+        {VARIABLE: new_key_text(os.urandom(32))},
+    )
+    with running_cluster(directory, voters=1, options=options, env=env) as cluster:
         create_partition(cluster.nodes["v0"], "eu", voters=1)
         yield cluster.nodes["v0"]
 
@@ -63,6 +70,28 @@ class Tenant:
         eventually(
             lambda: self.call("GET", path)["status"] == status, timeout_s=60, what=f"{path} is {status}"
         )
+
+    def executions(self, query):
+        return self.call("GET", f"/v1/executions?limit=200&{query}")["executions"]
+
+    @contextlib.contextmanager
+    def moving(self, first):
+        """Move the tenant back and forth for the duration of the block, starting with the partition `first`."""
+
+        def move():
+            for to in cycle(sorted(("eu", "default"), key=lambda name: name != first)):
+                move_tenant(self._node, self.name, to)
+                if stop.is_set():
+                    return
+
+        stop = threading.Event()
+        with ThreadPoolExecutor(1) as threads:
+            moves = threads.submit(move)
+            try:
+                yield
+            finally:
+                stop.set()
+            moves.result()
 
     def dead_letters(self):
         return [each["id"] for each in self.call("GET", "/v1/dead-letters")["dead_letters"]]
@@ -157,3 +186,97 @@ def test_a_schedule_that_was_set_in_the_source_starts_once_in_the_target(node):
     move_tenant(node, "reports", "default")
     [run] = reports.call("GET", "/v1/executions")["executions"]
     assert datetime.fromisoformat(run["created_at"]) > due - timedelta(seconds=1.1)
+
+
+def test_a_backfill_of_workflows_with_sub_workflows_runs_each_time_once(node):
+    archive = Tenant(node, "archive")
+    archive.call("PUT", "/v1/schedules/daily", {"workflow": "parent", "when": {"cron": "0 12 * * *"}})
+    archive.call(
+        "POST", "/v1/schedules/daily/backfills", {"from": "2020-01-01", "to": "2020-01-31", "max": 4}
+    )
+    eventually(lambda: archive.executions("workflow=child"), timeout_s=30, what="the first runs")
+    move_tenant(node, "archive", "eu")
+
+    def finished():
+        for child in archive.executions("workflow=child&status=waiting"):
+            request(node, "POST", f"/v1/executions/{child['id']}/signals/go", {}, tenant="archive")
+        [backfill] = archive.call("GET", "/v1/schedules/daily/backfills")["items"]
+        return backfill["completed"] >= 30 and backfill["status"] == "done" and backfill
+
+    with archive.moving("default"):
+        backfill = eventually(finished, timeout_s=120, every_s=0.2)
+    assert (backfill["started"], backfill["completed"], backfill["failed"]) == (30, 30, 0)
+    assert [each["status"] for each in archive.executions("")] == ["completed"] * 60
+
+
+def test_a_migration_waits_for_a_step_that_still_runs_in_the_source(node, tmp_path):
+    bank = Tenant(node, "bank")
+    bank.call("PUT", "/v1/secrets/TOKEN", {"value": "secret"})
+    write, last = {"type": "gated_write", "data": {"folder": str(tmp_path)}}, WORKFLOWS["quick"]["nodes"][0]
+    bank.call("POST", "/v1/workflows", {"id": "loan", "workflow": workflow(SIGNAL, write, SIGNAL)})
+    batch = bank.call("POST", "/v1/executions:batch", {"executions": [{"workflow_id": "loan"}] * 100})
+    busy = batch["executions"][0]["id"]
+    bank.call("POST", f"/v1/executions/{busy}/signals/go", {})
+    newer = workflow(SIGNAL, write, SIGNAL, last | {"id": "s3"})
+    bank.call("POST", "/v1/workflows", {"id": "loan", "workflow": newer})
+    try:
+        eventually((tmp_path / "runs").exists, timeout_s=30)
+        path = "/v1/workflows/loan/migrations"
+        path += "/" + bank.call("POST", path, {"from": 1, "to": 2})["id"]
+        bank.call("POST", "/v1/tenants/bank/move", {"to": "eu"})
+        eventually(lambda: bank.call("GET", "/v1/tenants/bank")["partition"] == "eu", timeout_s=60)
+        eventually(lambda: bank.call("GET", path)["moved"] == 99, timeout_s=60)
+        assert bank.call("GET", path)["held"] == 1
+    finally:
+        (tmp_path / "go").touch()
+    bank.wait_for(path, "completed")
+    move_tenant(node, "bank", "eu")
+    assert [bank.call("GET", path)[name] for name in ("total", "moved", "refused")] == [100, 100, 0]
+    bank.call("POST", f"/v1/executions/{busy}/signals/go", {})
+    bank.wait_for(f"/v1/executions/{busy}", "completed")
+    assert bank.call("GET", f"/v1/executions/{busy}")["final_output"] == 2
+    assert (tmp_path / "runs").read_text() == "run\n"
+
+
+@pytest.mark.parametrize(
+    ("step", "status"),
+    [
+        ({"type": "expression", "data": {"expression": "2"}}, "completed"),
+        ({"type": "fail", "data": {"message": "no"}}, "turned_back"),
+    ],
+)
+def test_a_canary_release_reaches_its_verdict(node, step, status):
+    shop, path = Tenant(node, f"canary-{status}"), "/v1/workflows/quick/release"
+    shop.call("POST", "/v1/workflows", {"id": "quick", "workflow": workflow(step), "hold": True})
+    shop.call("POST", path, {"version": 2, "steps": [50], "every_s": 1, "min": 20})
+    shop.start("quick", wait_s=20)
+    move_tenant(node, shop.name, "eu")
+
+    def verdict():
+        shop.call("POST", "/v1/executions:batch", {"executions": [{"workflow_id": "quick"}] * 8})
+        found = shop.call("GET", "/v1/workflows/quick/labels")["release"]["status"]
+        return found != "running" and found
+
+    with shop.moving("default"):
+        assert eventually(verdict, timeout_s=120, every_s=0.2) == status
+
+
+def test_bulk_changes_reach_every_dead_letter_once(node):
+    queue = Tenant(node, "queue")
+    queue.call("POST", "/v1/executions:batch", {"executions": [{"workflow_id": "broken"}] * 100})
+
+    def change(action):
+        def count():
+            return queue.call("POST", "/v1/dead-letters:purge", {"all": True, "dry_run": True})["matched"]
+
+        eventually(lambda: count() == 100, timeout_s=60)
+        result = queue.call("POST", f"/v1/dead-letters:{action}", {"all": True})
+        assert (result["matched"], result["done"]) == (100, 100)
+
+    with queue.moving("eu"):
+        for _ in range(30):
+            change("redrive")
+            if queue.call("GET", "/v1/tenants/queue")["epoch"] >= 2:
+                break
+        change("purge")
+    assert [each["status"] for each in queue.executions("workflow=broken")] == ["failed"] * 100

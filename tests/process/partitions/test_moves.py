@@ -16,7 +16,7 @@ DELAY_S = 1.0
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """The voters run no steps, so killing one leaves no write in doubt."""
+    """The voters run no steps, so killing one interrupts no write."""
     directory = tmp_path_factory.mktemp("moves")
     options, env = ("--load", "tests.process.partitions.gated_moves"), {"MOVE_GATES": str(directory)}
     with running_cluster(directory, voters=3, options=(*options, "--queues", "unused"), env=env) as cluster:
@@ -72,31 +72,46 @@ class Load:
                 stop.set()
             result.result()
 
-    def check(self):
+    def check(self, *, may_be_in_doubt=False):
+        """A write can be in doubt if the leader of a working tenant has died just before dispatching it."""
+        completed = []
         for key, id in self.ids.items():
-            assert self.call("GET", f"/v1/executions/{id}?wait_s=60")[1].get("status") == "completed"
+            view = self.call("GET", f"/v1/executions/{id}?wait_s=60")[1]
             assert self.post(key)[1]["id"] == id
+            if not (may_be_in_doubt and (view.get("error") or {}).get("code") == "outcome_unknown"):
+                assert view.get("status") == "completed", view
+                completed.append(key)
         lines = [line.split() for line in self.ledger.read_text().splitlines()]
-        assert sorted(name for name, _ in lines) == sorted(
-            f"{key}/{id}" for key in self.ids for id in ("first", "last")
-        )
         times = {name: float(at) for name, at in lines}
-        assert min(times[f"{key}/last"] - times[f"{key}/first"] for key in self.ids) >= DELAY_S
+        assert len(times) == len(lines), "no write runs twice"
+        assert {name.partition("/")[0] for name in times} <= self.ids.keys()
+        assert min(times[f"{key}/last"] - times[f"{key}/first"] for key in completed) >= DELAY_S
+
+
+@contextlib.contextmanager
+def created(cluster, name):
+    """Close a gate of gated_moves.py, or cause one of its faults, for the duration of the block."""
+    path = cluster.directory / name
+    path.with_suffix(".reached").unlink(missing_ok=True)
+    path.touch()
+    try:
+        yield path
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def wait_for_gate(path):
+    eventually(path.with_suffix(".reached").exists, timeout_s=90, what=f"the gate {path.name}")
 
 
 @contextlib.contextmanager
 def held_move(cluster, tenant, to, gate):
-    """Start a move, and hold it at a gate of gated_moves.py for the duration of the block."""
-    path = cluster.directory / gate
-    path.with_suffix(".reached").unlink(missing_ok=True)
-    path.touch()
-    try:
+    """Start a move, and hold it at a gate for the duration of the block."""
+    with created(cluster, gate) as path:
         status, view = request(cluster.nodes["w0"], "POST", f"/v1/tenants/{tenant}/move", {"to": to})
         assert status == 202, view
-        eventually(path.with_suffix(".reached").exists, timeout_s=60, what=f"the gate {gate}")
+        wait_for_gate(path)
         yield
-    finally:
-        path.unlink()
 
 
 def status_of(cluster, tenant):
@@ -120,7 +135,7 @@ def wait_healthy(cluster):
 
 def audited(cluster, partition, tenant):
     records = request(cluster.nodes["w0"], "GET", f"/v1/audit?partition={partition}&target={tenant}")[1]
-    return {each["action"] for each in records["records"]}
+    return {each["action"] for each in records.get("records", ())}
 
 
 def test_a_tenant_moves_there_and_back_under_load_and_no_request_fails(cluster):
@@ -172,20 +187,63 @@ def test_a_running_move_excludes_other_changes_and_can_be_abandoned(cluster):
     load.check()
 
 
-@pytest.mark.parametrize(("victim", "gate"), [("eu", "closed"), ("eu", "opened"), ("us", "closed")])
-def test_a_move_from_eu_to_us_survives_the_death_of_a_leader(cluster, victim, gate):
-    tenant = f"{victim}-{gate}"
-    move_tenant(cluster.nodes["w0"], tenant, "eu")
-    load = Load(cluster, tenant)
-    with load.running(may_retry=True):
-        with held_move(cluster, tenant, "us", gate):
-            assert status_of(cluster, tenant)["move"]["phase"] == "paused"
-            leader = cluster.nodes[cluster.name_of(partition_view(cluster.nodes["w0"], victim)["leader_id"])]
+@pytest.mark.parametrize("victim", ["eu", "us"])
+def test_a_move_from_eu_to_us_survives_the_death_of_a_leader_in_each_phase(cluster, victim):
+    node, tenant = cluster.nodes["w0"], f"survivor-{victim}"
+    move_tenant(node, tenant, "eu")
+    load, gates = Load(cluster, tenant), ("copied", "closed", "opened", "released", "delivered")
+    with load.running(may_retry=True), contextlib.ExitStack() as stack:
+        paths = [stack.enter_context(created(cluster, gate)) for gate in gates]
+        assert request(node, "POST", f"/v1/tenants/{tenant}/move", {"to": "us"})[0] == 202
+        for path in paths:
+            wait_for_gate(path)
+            leader_id = eventually(lambda: partition_view(node, victim).get("leader_id"), timeout_s=60)
+            leader = cluster.nodes[cluster.name_of(leader_id)]
             leader.kill()
+            path.unlink()
+            leader.start()
+            wait_healthy(cluster)
         assert ended(cluster, tenant) == ("us", "completed")
-    leader.start()
+    load.check(may_be_in_doubt=True)
+
+
+def test_a_move_continues_while_default_has_no_quorum(cluster):
+    node, load = cluster.nodes["w0"], Load(cluster, "alone")
+    move_tenant(node, "alone", "eu")
+    with load.running():
+        with contextlib.ExitStack() as outage:
+            with held_move(cluster, "alone", "us", "begun"):
+                outage.enter_context(created(cluster, "no-quorum"))
+                eventually(lambda: not request(node, "GET", "/v1/status")[1].get("ready"), timeout_s=60)
+                purged = outage.enter_context(created(cluster, "purged"))
+            wait_for_gate(purged)
+            for each in cluster.alive():
+                assert request(each, "GET", f"/v1/executions/{load.ids['k0']}", tenant="alone")[0] == 200
+        assert ended(cluster, "alone") == ("us", "completed")
     load.check()
     wait_healthy(cluster)
+
+
+def test_a_move_is_abandoned_if_the_disk_of_the_target_fills_up(cluster):
+    node, load = cluster.nodes["w0"], Load(cluster, "large")
+    move_tenant(node, "neighbour", "us")
+
+    def has_space():
+        """Request a move that is always refused. The target's disk is checked first."""
+        request(node, "PUT", "/v1/kv/key", {"value": 1}, tenant="neighbour")  # A flush measures the disk.
+        return request(node, "POST", "/v1/tenants/default/move", {"to": "us"})[1]["detail"].count("disk") == 0
+
+    with load.running():
+        with contextlib.ExitStack() as full:
+            with held_move(cluster, "large", "us", "begun"):
+                full.enter_context(created(cluster, "full"))
+                eventually(lambda: not has_space(), timeout_s=60, every_s=0.2)
+            assert ended(cluster, "large") == ("default", "abandoned")
+            assert "disk" in status_of(cluster, "large")["move"]["error"]
+            eventually(lambda: "purgeTenant" in audited(cluster, "us", "large"), timeout_s=60, every_s=0.2)
+        eventually(has_space, timeout_s=60, every_s=0.2)
+        move_tenant(node, "large", "us")
+    load.check()
 
 
 def test_a_tenant_is_recovered_at_the_source_and_the_returning_target_runs_nothing(cluster):
@@ -204,6 +262,7 @@ def test_a_tenant_is_recovered_at_the_source_and_the_returning_target_runs_nothi
 
     with load.running(may_retry=True):
         with held_move(cluster, "lost", "doomed", "opened"):
+            assert status_of(cluster, "lost")["move"]["phase"] == "paused"
             lose_target()
             assert request(node, "POST", "/v1/tenants/other/move", {"to": "doomed"})[0] == 409
             assert request(node, "POST", "/v1/tenants/lost/recover")[0] == 200
