@@ -39,6 +39,8 @@ def outside_region_error(partitions: LocalPartitions, partition: Partition, regi
     if urls:
         vars(error)["elsewhere"] = {"region": there, "addresses": urls}
         vars(error)["what_to_do"] = f"Send the request to region {there} ({', '.join(urls[:2])})."
+    else:
+        vars(error)["what_to_do"] = "This node reaches no node in those regions. Check that they are running."
     return error
 
 

@@ -516,14 +516,16 @@ class ClusterConnection:
         on_headers: Callable[[Mapping[str, str]], None] | None = None,
         body: Any = None,
         key: str = "",
+        any_region: bool = True,
     ) -> AsyncIterator[bytes]:
         """Stream a response body in chunks.
 
         Retries stop once the response has started, so no chunk is delivered twice. With `body`, this sends a POST with
-        the idempotency key `key`, which can raise `ApprovalRequired`.
+        the idempotency key `key`, which can raise `ApprovalRequired`. Without `any_region`, a referral to another
+        region is raised instead of followed.
         """
         with self.pending.track("GET" if body is None else "POST", path) as request:
-            async with aclosing(self._parts(request, query, on_headers, body, key)) as parts:
+            async with aclosing(self._parts(request, query, on_headers, body, key, any_region)) as parts:
                 async for part in parts:
                     yield part
                     request.since, request.error = time.monotonic(), None
@@ -535,6 +537,7 @@ class ClusterConnection:
         on_headers: Callable[[Mapping[str, str]], None] | None,
         body: Any,
         key: str,
+        any_region: bool,
     ) -> AsyncGenerator[bytes]:
         path = request.path
         headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
@@ -546,7 +549,7 @@ class ClusterConnection:
         )
         while True:
             address = self._choose(candidates)
-            target, has_started = self._tenant_region.target_of(address), False
+            target, has_started = self._tenant_region.target_of(address) if any_region else address, False
             try:
                 endpoint = await self._endpoint(target, path)
                 async with self._get_session().request(
@@ -575,6 +578,8 @@ class ClusterConnection:
                         yield part
                     return
             except _Misdirected as refusal:
+                if not any_region:
+                    raise
                 hops += 1
                 self._follow(address, target, refusal, hops)
                 continue

@@ -266,14 +266,22 @@ class ClusterCalls:
         if partition:
             query["partition"] = partition
         if keys is None:
-            return self._connection.parts("/v1/cluster/backup", query=query, on_headers=_warn_if_keys_omitted)
+            return self._backup_chunks(query, _warn_if_keys_omitted)
         return self._backup_with_keys(BackupSplitter(keys), query)
+
+    def _backup_chunks(
+        self, query: dict[str, str], on_headers: Callable[[Mapping[str, str]], None] | None = None
+    ) -> AsyncIterator[bytes]:
+        # A caller that is in the wrong region for a partition must not receive its backup.
+        return self._connection.parts(
+            "/v1/cluster/backup", query=query, on_headers=on_headers, any_region="partition" not in query
+        )
 
     async def _backup_with_keys(
         self, splitter: BackupSplitter, query: dict[str, str]
     ) -> AsyncIterator[bytes]:
         try:
-            async for part in self._connection.parts("/v1/cluster/backup", query={"keys": "1", **query}):
+            async for part in self._backup_chunks({"keys": "1", **query}):
                 if rest := splitter.take(part):
                     yield rest
         except ApiError as error:

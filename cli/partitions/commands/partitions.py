@@ -37,7 +37,7 @@ command = CommandGroup()
 def list_command(addresses: list[str], as_json: bool) -> None:
     """List the partitions, their leaders and their fault tolerance.
 
-    VOTERS shows live/total if some are down.
+    VOTERS shows live/total if some are down. For `default`, TENANTS counts those with workflows or running executions.
 
     \b
     Example:

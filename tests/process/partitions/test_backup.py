@@ -91,6 +91,7 @@ def test_a_partition_with_regions_is_backed_up_separately_and_only_there(origina
     assert summary["executions_live"] == 2
     assert "--partition eu" in original.backup.stderr
     assert request(original.us, "GET", "/v1/cluster/backup?partition=eu")[1]["code"] == "outside_region"
+    cli("cluster", "backup", original.folder / "far", "--partition", "eu", via=original.us, fails=True)
 
 
 def test_a_backup_that_lacks_a_partition_is_refused(original, tmp_path):
