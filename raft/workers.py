@@ -22,9 +22,8 @@ class WorkerThread:
         self._jobs: SimpleQueue[
             tuple[Callable[[], Any], Callable[[Any, BaseException | None], None]] | None
         ] = SimpleQueue()
-        context = (
-            contextvars.copy_context()
-        )  # The `done` callbacks inherit it, and with it the owner's log fields.
+        # The `done` callbacks inherit it, and with it the owner's log fields.
+        context = contextvars.copy_context()
         self._thread = threading.Thread(target=context.run, args=(self._run,), name=name, daemon=True)
         self._thread.start()
 

@@ -17,9 +17,8 @@ class MeshTasks:
     def __init__(self) -> None:
         self._background: set[asyncio.Task[None]] = set()
         self._failure: asyncio.Future[None] | None = None
-        self._context = (
-            contextvars.copy_context()
-        )  # A connection does not belong to the channel that wanted it first.
+        # A connection does not belong to the channel that wanted it first.
+        self._context = contextvars.copy_context()
 
     def spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         background = asyncio.get_running_loop().create_task(work, name=name, context=self._context.copy())

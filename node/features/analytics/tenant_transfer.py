@@ -90,9 +90,8 @@ class TenantTransfer:
                 try:
                     await calls.call(target, RECEIVE_METHOD, uploaded, timeout_s=_CALL_TIMEOUT_S)
                 except ThaiyyalError:
-                    await ingestion.run_job(
-                        jobs.VerifyParts((part.name,))
-                    )  # A damaged file must not block the move.
+                    # A damaged file must not block the move.
+                    await ingestion.run_job(jobs.VerifyParts((part.name,)))
                     raise
 
     def _check_complete(self) -> None:

@@ -83,9 +83,8 @@ def host_problem(data_dir: Path, partition: Partition) -> str:
     site = load_site(data_dir) or NO_SITE
     if not (data_dir / "raft" / "node_id").is_file() or site.is_witness:
         return f"{data_dir} is not the data directory of a node that can lead; workers and witnesses cannot"
-    has_region = (
-        site.region or (data_dir / "security").exists()
-    )  # A restored node gets one at its first start.
+    # A restored node gets one at its first start.
+    has_region = site.region or (data_dir / "security").exists()
     if has_region and not partition.allows(site.region):
         return (
             f"the data of partition {partition.name} must stay in {', '.join(partition.within)}, and this node is "

@@ -206,9 +206,8 @@ class ExecutionReader:
             await self._waiters.wait(call, wait_s)
             if isinstance(call.results[0], ThaiyyalError):
                 raise call.results[0]
-            if (
-                x.status not in TERMINAL
-            ):  # The wait timed out, a snapshot replaced the state, or the tenant has left.
+            if x.status not in TERMINAL:
+                # The wait timed out, a snapshot replaced the state, or the tenant has left.
                 self._replica.state.tenant_homes.check_tenant(x.tenant)
                 live = self.live(execution_id)
                 if live is None:

@@ -24,9 +24,8 @@ class CreatePartitionMutation(Mutation[Partition], frozen=True, tag=511):
         if (found := state.find_partition(leader.state, self.partition.name)) is not None:
             if in_doubt:
                 return found
-            raise Conflict(
-                f"the partition {found.name} already exists"
-            )  # Otherwise a lack of nodes hides this.
+            # The command checks this too, but `place` could first fail for a lack of nodes.
+            raise Conflict(f"the partition {found.name} already exists")
         partition = await leader.singleton(PlacementPlanner).place(self.partition)
         created: Partition = await leader.commands.propose(state.CreatePartition(partition))
         return created

@@ -245,9 +245,8 @@ class MoveDriver:
         elif arrival is not None and placement.epoch == arrival:
             await env.propose(c.ConfirmArrival(tenant, arrival))
         elif arrival is not None and _has_ended(placement, arrival):
-            await env.propose(
-                c.DiscardTenant(tenant, arrival)
-            )  # A move never completes before the confirmation.
+            # A move never completes before the confirmation.
+            await env.propose(c.DiscardTenant(tenant, arrival))
         elif home is not None and home.phase == "refused" and not home.is_purged:
             await self._purge(home.epoch)
         elif placement.source == env.partition and placement.move_epoch > (

@@ -21,9 +21,8 @@ class ChangedRows:
         self._tenant = tenant
         self._movers = movers_of(state)
         self._changed: dict[RowKey, None] = {}
-        self._sent: set[RowKey] = (
-            set()
-        )  # only for tables in which a deleted row's key does not show its tenant
+        # only for tables in which a deleted row's key does not show its tenant
+        self._sent: set[RowKey] = set()
         self._unwatch = [
             mover.watch(state, tenant, partial(self._add, name)) for name, mover in self._movers.items()
         ]
