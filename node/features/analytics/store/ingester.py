@@ -12,8 +12,6 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import astuple
-
 from node.analytics_query import DataGap
 from node.coordinator.interface.sqlite import StoreDamaged
 from node.disk import sha256_of
@@ -154,7 +152,8 @@ def _record_recovery(store: PartStore, job: jobs.RecordRecovery) -> None:
         own = catalog.coverage(store.context.now, store.context.keep_s)
         found = merge_coverage(own, job.compared)
         delete = "DELETE FROM gaps WHERE (since, until, why) = (?, ?, ?)"
-        catalog.connection.executemany(delete, [astuple(gap) for gap in own.gaps if gap not in found.gaps])
+        closed = [(gap.since, gap.until, gap.why) for gap in own.gaps if gap not in found.gaps]
+        catalog.connection.executemany(delete, closed)
         for gap in [gap for gap in found.gaps if gap not in own.gaps]:
             catalog.add_gap(gap)
         catalog.extend_coverage(found.since)

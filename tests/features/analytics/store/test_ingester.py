@@ -13,7 +13,7 @@ from node.coordinator.state.store.sqlite import StoreDamaged
 from node.features.analytics.process.engine import select_from_parts
 from node.features.analytics.schema import EXECUTIONS
 from node.features.analytics.store import catalog, ingestion, jobs, maintenance
-from node.features.analytics.store.catalog import PartCatalog
+from node.features.analytics.store.catalog import WANTS_COPIES, PartCatalog
 from node.features.analytics.store.coverage import TableCoverage, merge_coverage
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.parts import PartFile, TablePart, tenant_folder
@@ -114,6 +114,9 @@ async def test_history_retains_the_backlog_for_twice_its_retention_time_then_rep
             ["a", "b", "d"],
             [DataGap(1192.0, 1192.0, "not_taken")],
         )
+        request = int(node.look(lambda catalog: catalog.value(WANTS_COPIES)))
+        node.do(jobs.RecordRecovery(compared=(TableCoverage(0.0),), copy_request=request))
+        assert node.look(PartCatalog.gaps) == []  # Another voter had the whole period.
 
 
 async def test_history_retains_the_backlog_up_to_twice_its_count_limit(tmp_path):
