@@ -463,6 +463,7 @@ ELSEWHERE: Final = {
     "node.api.shared.queries.ListPermissions",
     "node.features.audit.storage.segmenter.SegmenterRequest",  # Sent only between a node and its subprocess.
     "node.features.audit.storage.segmenter.SegmenterResponse",
+    "node.features.audit.storage.removals.SegmentVersion",  # Exists only in memory.
     "node.features.debugging.recordings.process.messages.JobPayloadChunk",
     "node.features.debugging.recordings.process.messages.JobDataResponse",
     "node.features.debugging.recordings.source.RecordingSource",

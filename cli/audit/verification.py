@@ -302,7 +302,9 @@ def _verify_export(file: str, lines: Iterable[bytes], authorities: Any, as_json:
     what = "the audit log" if found.chain == "audit" else found.chain.replace(":", " ")
     click.echo(f"{file} is sound: {records} of {what}, cluster {found.cluster}")
     if found.withheld:
-        click.echo(f"{found.withheld} of them belong to other tenants, and are included only as hashes")
+        click.echo(
+            f"{found.withheld} of them belong to other tenants or have moved away, and are included only as hashes"
+        )
     moment = f"{datetime_from_ms(found.sealed_at):%F %T} UTC"
     if found.signatures_checked:
         click.echo(f"signed by node {found.sealed_by} on {moment}; later records are not included")

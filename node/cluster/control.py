@@ -222,6 +222,7 @@ class ClusterControl:
             purged_below=msgspec.UNSET
             if status and not status.last_index
             else self._coordinator.purged_below,
+            has_moved_records=self._coordinator.has_moved_records() or msgspec.UNSET,
         )
 
     def purged_below(self) -> int:

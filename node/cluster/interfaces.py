@@ -56,6 +56,7 @@ class MembershipStore(Protocol):
     clock: Clock
     cluster: ClusterAdmin
     purged_below: int
+    has_moved_records: Callable[[], bool]
 
     @property
     def is_leading(self) -> bool: ...

@@ -101,6 +101,8 @@ class Coordinator:
         """Returns whether this node has all unarchived audit log segments that it is meant to retain."""
         self.purged_below = 0
         """This node's disk has no data of the tenants whose `MovedHistory.purged_up_to` is below this number."""
+        self.has_moved_records: Callable[[], bool] = bool
+        """Returns whether this node's audit log segments may still have records of tenants that have left."""
         self.on_traced_end: Callable[[Execution], None] | None = None
         """Called on the leader when a traced execution ends."""
         self.signer: Callable[[], ChainSigner] | None = None

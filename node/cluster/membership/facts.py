@@ -44,6 +44,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     """
     purged_below: int | UnsetType = UNSET
     """See `Coordinator.purged_below`. Not sent by a node that has never received the log."""
+    has_moved_records: bool | UnsetType = UNSET
+    """See `Coordinator.has_moved_records`. Sent only if it is true."""
 
 
 class UnaryRpc(Protocol):

@@ -134,7 +134,7 @@ class ClusterObserver:
             has_keys=last_facts is not None and last_facts.has_keys,
             has_old_tenants=last_facts is not None
             and last_facts.purged_below is not UNSET
-            and last_facts.purged_below < purged_below,
+            and (last_facts.purged_below < purged_below or last_facts.has_moved_records is True),
             match=status.match.get(node_id, 0),
             address=member.address if member is not None else "",
             log_address=status.voters.get(node_id, status.learners.get(node_id, "")),

@@ -33,9 +33,8 @@ class BackupAuditSegments:
         self._included: list[AuditSegment] = []
         if include_files:
             local = (segments.get(int(name[:10])) for name in sorted(log.files.names()))
-            self._included = [
-                each for each in local if each is not None and each.first <= start and log.files.has(each)
-            ]
+            stored = (log.files.stored_version(each) for each in local if each and each.first <= start)
+            self._included = [each for each in stored if each is not None]
         self.left_out = sum(each.count for each in unarchived if not (include_files and log.files.has(each)))
         """The number of audit records that are in neither the backup nor an archive."""
 
@@ -44,7 +43,7 @@ class BackupAuditSegments:
         for segment in self._included:
             for end in SUFFIXES:
                 try:
-                    file = (self._folder / (segment.name + end)).open("rb")
+                    file = (self._folder / segment.file(end)).open("rb")
                 except FileNotFoundError:
                     if end == STAMP or segment.archive:
                         continue
@@ -53,7 +52,7 @@ class BackupAuditSegments:
                     ) from None
                 with file:
                     while piece := file.read(BLOCK_BYTES):
-                        yield segment.name + end, piece
+                        yield segment.file(end), piece
 
 
 def install_segments(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]]]) -> None:

@@ -3,9 +3,12 @@
 The tests share one story and run in order. The tenant moves to `eu` while a voter is down, and later moves back.
 """
 
+import contextlib
+import gzip
 import json
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.request import Request, urlopen
@@ -67,6 +70,14 @@ def audit_records(node):
     return records
 
 
+def reported_interventions(node):
+    """Return the kinds of the manual interventions in the compliance report on all tenants and partitions."""
+    now = datetime.now(UTC)
+    path = f"/v1/compliance/reports/soc2?from={now - timedelta(days=1):%F}&to={now:%F}"
+    report = eventually(lambda: node.request("GET", path)["report"], timeout_s=60)
+    return [each["kind"] for each in report["interventions"]]
+
+
 def log_texts(node, id, tenant="shop"):
     logs = call(node, "GET", f"/v1/executions/{id}/logs", tenant=tenant)
     return [line["text"].strip() for line in logs["lines"] if line["stream"] == "stdout"], logs["missing"]
@@ -90,6 +101,19 @@ def files_with_marker(cluster, partition):
     return found
 
 
+def files_with_audit_records(cluster, partition, records):
+    """Return the files of a partition that contain the salt of one of these records, also if they are compressed."""
+    found = []
+    for node in cluster.nodes.values():
+        for path in node.data_dir.rglob("*"):
+            if ("partitions" in path.relative_to(node.data_dir).parts) == (partition != "default"):
+                with contextlib.suppress(FileNotFoundError, IsADirectoryError):
+                    content = path.read_bytes() if path.is_file() else b""
+                    content = gzip.decompress(content) if path.name.endswith(".jsonl.gz") else content
+                    found += [path] * any(record["salt"].encode() in content for record in records)
+    return found
+
+
 @pytest.fixture(scope="module")
 def story(tmp_path_factory):
     directory = tmp_path_factory.mktemp("moved-files")
@@ -100,8 +124,8 @@ def story(tmp_path_factory):
         create_partition(node, "eu", voters=3)
         url = f"http://127.0.0.1:{receiver.port}/"
         story = SimpleNamespace(cluster=cluster, node=node, receiver=receiver, url=url, directory=directory)
-        for _ in range(EXPIRED):
-            start(node, QUICK)
+        first, *_ = [start(node, QUICK) for _ in range(EXPIRED - 1)]
+        call(node, "POST", f"/v1/executions/{first}/fork", {"from_step": "n", "inputs": {"changed": True}})
         for each in cluster.nodes.values():
             eventually(lambda each=each: counted(each)[0] == EXPIRED, timeout_s=60, every_s=0.5)
         for _ in range(HISTORY_MAX):
@@ -109,6 +133,7 @@ def story(tmp_path_factory):
         eventually(
             lambda: not call(node, "GET", "/v1/executions")["executions"], what="the old executions to expire"
         )
+        node.request("POST", "/v1/audit:seal")
         story.other = start(node, printing(note="stays", times=50_000), tenant="other")
         story.large = start(node, printing(times=100_000))
         story.failed = start(node, printing(needs=str(directory / "fixed")))
@@ -170,6 +195,7 @@ def test_audit_records_keep_their_text_and_are_searchable(story):
 
 def test_a_voter_that_was_down_gets_the_tenant_and_no_disk_of_the_source_keeps_it(story):
     assert files_with_marker(story.cluster, "default")
+    assert files_with_audit_records(story.cluster, "default", story.records)
     for node in story.cluster.alive():
         eventually(
             lambda node=node: any(
@@ -179,10 +205,14 @@ def test_a_voter_that_was_down_gets_the_tenant_and_no_disk_of_the_source_keeps_i
         )
     story.down.start()
     eventually(lambda: not files_with_marker(story.cluster, "default"), timeout_s=60, every_s=1)
+    eventually(
+        lambda: not files_with_audit_records(story.cluster, "default", story.records), timeout_s=60, every_s=1
+    )
     for node in story.cluster.nodes.values():
         expected = [EXPIRED + 4, EXPIRED + 4, story.cases]
         eventually(lambda node=node, expected=expected: counted(node) == expected, timeout_s=90, every_s=1)
         assert counted(node, "other")[0] == HISTORY_MAX + 1
+    assert reported_interventions(story.node) == ["changed_fork"]
     assert log_texts(story.down, story.other, "other") == (["stays"], [])
     assert story.large.encode() in b"".join(
         path.read_bytes() for path in story.down.data_dir.glob("partitions/eu.*/**/history.db*")
@@ -205,6 +235,7 @@ def test_a_tenant_that_returns_has_nothing_twice_and_its_stream_has_no_gap(story
         after,
     ]
 
+    assert reported_interventions(node) == ["changed_fork"]
     found = audit_records(node)
     assert found[-len(records) :] == records
     assert len({record["salt"] for record in found}) == len(found)
@@ -213,6 +244,8 @@ def test_a_tenant_that_returns_has_nothing_twice_and_its_stream_has_no_gap(story
         expected = [EXPIRED + 6, EXPIRED + 6, story.cases]
         eventually(lambda each=each, expected=expected: counted(each) == expected, timeout_s=90, every_s=1)
     eventually(lambda: not files_with_marker(story.cluster, "eu"), timeout_s=60, every_s=1)
+    eventually(lambda: not files_with_audit_records(story.cluster, "eu", records), timeout_s=60, every_s=1)
+    assert audit_records(node)[-len(found) :] == found
 
 
 def test_both_audit_chains_verify(story):
@@ -224,3 +257,11 @@ def test_both_audit_chains_verify(story):
     trusted = ("--ca", str(node.data_dir / "security" / "ca.crt"))
     assert run_cli("audit", "verify", str(archive), *trusted).returncode == 0
     subprocess.run([sys.executable, "-I", archive / "verify.py", archive, *trusted], check=True)
+    archived = b"".join(gzip.decompress(path.read_bytes()) for path in archive.glob("*/segments/*.jsonl.gz"))
+    assert all(record["salt"].encode() in archived for record in story.records)
+    for partition in ("default", "eu"):
+        export = story.directory / f"{partition}.jsonl"
+        written = run_cli("audit", "export", str(export), "--partition", partition, node=node)
+        assert written.returncode == 0, written.stderr
+        verdict = json.loads(run_cli("audit", "verify", str(export), *trusted, "--json").stdout)
+        assert verdict["withheld"] > 0

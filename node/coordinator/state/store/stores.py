@@ -392,6 +392,11 @@ class Stores:
         finally:
             self._is_copying_audit = False
 
+    @property
+    def is_being_copied(self) -> bool:
+        """Whether a backup is reading the stores."""
+        return bool(self._history.copies)
+
     async def release_audit(self, position: ChainPosition) -> bool:
         """Delete some audit rows up to a position that segments now cover. Return False if more remain.
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.audit import CLUSTER, AuditRecord, record_of
+from node.coordinator.interface.audit import CLUSTER, AuditRecord
 from node.features.audit.compliance.findings import (
     DAY_MS,
     ComplianceFinding,
@@ -17,6 +17,7 @@ from node.features.audit.compliance.findings import (
 from node.features.audit.compliance.log_checks import REVIEW_MS
 from node.features.audit.compliance.report import AuditLogCoverage, ReportPeriod
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.stubs import parse_record_time
 
 SETTLED_MS: Final = 60_000
 """The delay after which a period counts as over, because none of its entries can still be in flight."""
@@ -107,4 +108,4 @@ def _describe_rollback(rollback: AuditRecord) -> str:
 async def _time_after(log: AuditLog, after: int, last: int) -> int | None:
     """Return the time of the first surviving record that follows `after`."""
     texts = (await log.read(after, last)).texts if after < last else []
-    return record_of(texts[0]).at if texts else None
+    return parse_record_time(texts[0]) if texts else None

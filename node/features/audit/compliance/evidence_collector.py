@@ -10,7 +10,7 @@ import asyncio
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary, proxy
 
@@ -27,7 +27,12 @@ from node.features.audit.compliance import state
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.coverage import ROLLBACKS, PeriodExtent, find_period_extent
 from node.features.audit.compliance.findings import StateEvidence, format_day
-from node.features.audit.compliance.log_checks import LOOKBACK_ACTIONS, PERIOD_ACTIONS, AuditLogChecker
+from node.features.audit.compliance.log_checks import (
+    LOOKBACK_ACTIONS,
+    PERIOD_ACTIONS,
+    AuditLogChecker,
+    tracked_max,
+)
 from node.features.audit.compliance.processing_record import ProcessingRecordBuilder
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
@@ -36,6 +41,7 @@ from node.features.audit.moves.state import AUDIT_BLOCKS
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.removals import TENANT_REMOVALS
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -59,6 +65,15 @@ class _LogScan:
     consume: Callable[[AuditRecord], None]
     after: int
     up_to: int
+    moved: list[AuditRecord] = field(default_factory=list)
+    """The records from other partitions that the scan has yet to merge with its own, newest first."""
+
+    async def consume_moved(self, until_ms: float) -> None:
+        """Consume the records from other partitions up to a time."""
+        while self.moved and self.moved[-1].at <= until_ms:
+            self.consume(self.moved.pop())
+            if len(self.moved) % _SLICE == 0:
+                await asyncio.sleep(0)
 
 
 class EvidenceCollector:
@@ -96,8 +111,18 @@ class EvidenceCollector:
             ),
         ]
         # A tenant's records from other partitions come first. They include those of an earlier stay in this one.
-        blocks = AUDIT_BLOCKS.of(leader.state).of_tenant(tenant or ALL)
-        self._blocks = [block for block in blocks if block.count and block.since < period.until]
+        # A report on all tenants merges them with its own records by time, and omits those that have moved away.
+        blocks = sorted(AUDIT_BLOCKS.of(leader.state).items())
+        arrived = {key[:2] for key, block in blocks if block.is_final and leader.serves(key[0])}
+        self._blocks = [
+            (key[0], block)
+            for key, block in blocks
+            if (key[0] == tenant if tenant else key[:2] in arrived)
+            and block.count
+            and block.since < period.until
+        ]
+        removals = {} if tenant else TENANT_REMOVALS.of(leader.state)
+        self._moved_up_to = {name: row.up_to for name, row in removals.items()}
         self._has_moved_records = bool(self._blocks)
         self._block_position = 0
         for scan in self._scans:
@@ -119,7 +144,7 @@ class EvidenceCollector:
 
     async def step(self) -> None:
         """Do the next unit of work. Raises `Unavailable`, after which it can be called again."""
-        scan = next((each for each in self._scans if each.after < each.up_to), None)
+        scan = next((each for each in self._scans if each.after < each.up_to or each.moved), None)
         if self._blocks:
             await self._read_block()
         elif scan is not None:
@@ -160,29 +185,45 @@ class EvidenceCollector:
         )
         for position, text in enumerate(found.texts, 1):
             record = record_of(text)
-            scan.consume(record)
+            if scan.moved:
+                await scan.consume_moved(record.at)
+            if record.number > self._moved_up_to.get(record.tenant, 0):
+                scan.consume(record)
             scan.after = record.number
             if position % _SLICE == 0:
                 await asyncio.sleep(0)
         scan.after = scan.up_to if found.next is None else found.next
+        if found.next is None:
+            await scan.consume_moved(float("inf"))
 
     async def _read_block(self) -> None:
-        """Check the next block of the records that the tenant has brought from another partition."""
-        checker, period = self._log_checker, self._period
-        texts = await self._leader.singleton(MovedRecords).texts(period.tenant or ALL, self._blocks[0])
+        """Check the next block of the records that a tenant has brought from another partition."""
+        period, (lookback, actions, refused, _) = self._period, self._scans
+        texts = await self._leader.singleton(MovedRecords).texts(*self._blocks[0])
         for text in texts[self._block_position :]:
             record = record_of(text)
             is_in_period = period.since <= record.at < period.until
             if is_in_period and _REFUSED.matches(record):
-                checker.consume_refused(record)
+                self._take_moved(refused, record)
             elif record.at < period.until and record.action in (
                 PERIOD_ACTIONS if is_in_period else LOOKBACK_ACTIONS
             ):
-                checker.consume(record)
+                self._take_moved(actions if is_in_period else lookback, record)
             self._block_position += 1
             if self._block_position % _SLICE == 0:
                 await asyncio.sleep(0)
         self._blocks, self._block_position = self._blocks[1:], 0
+        for scan in () if self._blocks else self._scans:
+            scan.moved.sort(key=lambda record: record.at)
+            scan.moved.reverse()
+
+    def _take_moved(self, scan: _LogScan, record: AuditRecord) -> None:
+        if self._period.tenant:
+            scan.consume(record)
+        elif len(scan.moved) < tracked_max:
+            scan.moved.append(record)
+        else:
+            self._log_checker.is_overrun = True
 
     async def _verify_chain(self) -> None:
         """Verify the next rows of history.db against the chain. Segments are verified on every read. Raises

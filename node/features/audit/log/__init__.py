@@ -5,7 +5,7 @@ decides which record each command produces, and all readers go through `../stora
 into segments. A seal is a node's signature over a segment or over a position in the chain.
 
 - Start with `maintenance.py`, which runs a voter's background jobs: `segment_finalizer.py`, `local_segments.py`,
-  `archiver.py` and `timestamps/timestamper.py`.
+  `archiver.py`, `record_remover.py` and `timestamps/timestamper.py`.
 - `call_buffer.py` prevents a flood of refused calls from filling the log. `background.py` sends them to the leader.
 - `verification/` checks exports, archives and proofs offline.
 - The files in `enclosed/` are copied into every archive.

@@ -172,7 +172,7 @@ class SegmentArchiver:
         if signed.segment != statement or head.hash != statement.digest().hex():
             raise SegmentDamaged("its seal is for different records")
         if head.chain == CHAIN_COMPLETE:
-            await _verify_copy(self.folder, segment)
+            await self._verify_copy(self.folder, segment)
         return head.chain
 
     async def _write_files(self, segment: AuditSegment) -> str:
@@ -196,9 +196,9 @@ class SegmentArchiver:
             is_new = await folder.put(folder.name_of(segment, RECORDS), drafts.records)
         if not is_new:
             index = with_offsets(index, await self._existing_block_offsets(segment))
-            await _verify_copy(_IndexOverlay(folder, index), segment)
+            await self._verify_copy(_IndexOverlay(folder, index), segment)
         if not await folder.put(folder.name_of(segment, INDEX), index):
-            await _verify_copy(folder, segment)
+            await self._verify_copy(folder, segment)
         return CHAIN_COMPLETE
 
     async def _existing_block_offsets(self, segment: AuditSegment) -> list[int]:
@@ -231,12 +231,11 @@ class SegmentArchiver:
             RecordArchiveProgress(replace(progress, stamps_written=up_to), False)
         )
 
-
-async def _verify_copy(source: SegmentSource, segment: AuditSegment) -> None:
-    copy = await SegmentCopy.at(source, segment)
-    if copy is None:
-        raise SegmentDamaged("its index is missing")
-    await copy.check()
+    async def _verify_copy(self, source: SegmentSource, segment: AuditSegment) -> None:
+        copy = await SegmentCopy.at(source, self._log.files.versions_of(segment))
+        if copy is None:
+            raise SegmentDamaged("its index is missing")
+        await copy.check()
 
 
 @dataclass(frozen=True, slots=True)

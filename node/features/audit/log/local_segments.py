@@ -1,12 +1,13 @@
 """Maintains the finalized segments on a voter's disk.
 
 Each voter packs segments from its own rows or copies them from another source. It deletes those that have expired or do
-not fit its disk budget.
+not fit its disk budget, and converts the others to their newest version (`../storage/removals.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import shutil
 from collections.abc import AsyncIterator
@@ -30,9 +31,10 @@ from node.features.audit.log.verification.timestamp_verifier import verify_times
 from node.features.audit.storage.finalized_segments import SegmentLost
 from node.features.audit.storage.index import BLOCK_RECORDS, STAMP, SegmentDamaged
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.removals import SEGMENT_REMOVALS, pending_removals
 from node.features.audit.storage.segment_copy import SegmentCopy
-from node.features.audit.storage.segment_writer import write_segment
-from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
+from node.features.audit.storage.segment_writer import predecessor_of, rebuild_segment, write_segment
+from node.features.audit.storage.segments import AuditSegment
 
 log = logging.getLogger(__name__)
 
@@ -41,6 +43,7 @@ _PLAN_INTERVAL_S: Final = 60.0
 _COPY_S: Final = 5.0
 """The time after which copying pauses, so that new segments are packed first."""
 _SLICE: Final = 1_000
+_FLUSH_WAIT_S: Final = 30.0
 
 
 class LocalSegmentManager:
@@ -63,6 +66,7 @@ class LocalSegmentManager:
         # The segment table of the last plan, if history.db had no gap then.
         self._complete_table: object = None
         self._planned: tuple[object, float] = None, 0.0
+        self._outdated: tuple[object, list[AuditSegment]] = None, []
 
     def is_complete(self) -> bool:
         """Return whether this voter has every obtainable, unarchived segment that it should retain."""
@@ -90,6 +94,7 @@ class LocalSegmentManager:
             or is_behind
             or is_old
             or lacks
+            or any(map(self._files.has, self._outdated_segments()))
             or version != self._version()
         )
 
@@ -103,6 +108,7 @@ class LocalSegmentManager:
         self._complete_table = whole
         await self._write_stamps()
         await self._pack_local_rows()
+        await self._replace_outdated()
         await self._copy()
 
     # ---- retention -----------------------------------------------------------------------------------------
@@ -197,7 +203,7 @@ class LocalSegmentManager:
                 return  # A backup is in progress.
 
     async def _pack(self, segment: AuditSegment) -> None:
-        before = replace(BEFORE_ALL, number=segment.number - 1, last=segment.first - 1, hash=segment.previous)
+        before = predecessor_of(segment)
         try:
             rows = read_record_blocks(self._coordinator, before.last, segment.last)
             async with write_segment(self._files, before, segment.count, rows) as made:
@@ -211,6 +217,38 @@ class LocalSegmentManager:
                 "records in history.db were changed or damaged; copying their segment from another voter",
                 extra={"event": "audit.changed_on_disk", "segment": segment.number, "what": str(error)},
             )
+
+    # ---- removed records -----------------------------------------------------------------------------------
+
+    def has_moved_records(self) -> bool:
+        """Return whether this node's segments may still contain records that have moved to another partition."""
+        return bool(pending_removals(self._coordinator.state) or self._outdated_segments())
+
+    def _outdated_segments(self) -> list[AuditSegment]:
+        """Return the segments of which this node has files of an older version."""
+        version = self._version(), self._files.revision
+        if self._outdated[0] != version:
+            rows, segments = SEGMENT_REMOVALS.of(self._coordinator.state), self._log.segments
+            changed = [segments[number] for number, at in sorted(rows) if at == 1 and number in segments]
+            self._outdated = version, list(filter(self._files.outdated_files, changed))
+        return self._outdated[1]
+
+    async def _replace_outdated(self) -> None:
+        """Store the newest version of segments, and only then delete their older versions."""
+        files, end_at = self._files, self._coordinator.clock.monotonic() + _COPY_S
+        for segment in filter(files.has, self._outdated_segments()):
+            if files.stored_version(segment) != files.versions_of(segment)[-1]:
+                with contextlib.suppress(SegmentLost):  # It is damaged, so `_copy` takes over.
+                    await self._log.finalized.use(segment, self._store_copy)
+            is_current = files.stored_version(segment) == files.versions_of(segment)[-1]
+            if is_current and not self._coordinator.stores.is_being_copied:  # A backup may be reading them.
+                await files.remove_files(files.outdated_files(segment))
+                log.info(
+                    "removed the records of a tenant that has moved from an audit log segment",
+                    extra={"event": "audit.records_removed", "segment": segment.number},
+                )
+            if self._coordinator.clock.monotonic() > end_at:
+                return
 
     # ---- copying from other sources ------------------------------------------------------------------------
 
@@ -235,9 +273,18 @@ class LocalSegmentManager:
             raise failure
 
     async def _store_copy(self, copy: SegmentCopy) -> None:
+        """Store the newest version of a segment, whichever version the copy is."""
+        newest = copy.versions[-1]
+        if (
+            len(copy.versions) > 1
+        ):  # After a restart, and in a backup, the state must know the stored version.
+            await self._coordinator.replica.wait_durable(_FLUSH_WAIT_S)
         with self._files.drafts() as drafts:
-            await copy.check(drafts, bytes_per_s=self._coordinator.settings.history_copy_bytes_per_s_max)
-            await self._files.store(copy.segment, drafts)
+            if copy.segment is newest:
+                await copy.check(drafts, bytes_per_s=self._coordinator.settings.history_copy_bytes_per_s_max)
+            elif (await rebuild_segment(drafts, newest, copy.blocks())).digest != newest.digest:
+                raise Conflict(f"the new version of segment {newest.number} differs from the leader's")
+            await self._files.store(newest, drafts)
 
     async def _copy_stamp(self, segment: AuditSegment) -> None:
         stamp = await load_timestamp(self._coordinator, segment)

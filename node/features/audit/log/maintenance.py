@@ -28,6 +28,7 @@ from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchi
 from node.features.audit.log.archiver import SegmentArchiver
 from node.features.audit.log.certificate_authorities import CertificateAuthorityTracker
 from node.features.audit.log.local_segments import LocalSegmentManager
+from node.features.audit.log.record_remover import RecordRemover
 from node.features.audit.log.segment_finalizer import SegmentFinalizer
 from node.features.audit.log.segment_transfer import (
     SEGMENT_RANGE_METHOD,
@@ -111,6 +112,8 @@ class AuditMaintenance:
             folder = self._archives.folder(settings.audit_archive, node.audit_id)
             self.archiver = SegmentArchiver(coordinator, folder, self.authorities)
             self.jobs["Archive"] = AuditMaintenanceJob(self.archiver.is_due, self.archiver.step)
+        remover = RecordRemover(coordinator, self.finalizer, self.archiver, self._node_caller)
+        self.jobs["removal"] = AuditMaintenanceJob(remover.is_due, remover.step)
         if settings.audit_tsa:
             self.timestamper = SegmentTimestamper(coordinator, settings.audit_tsa)
             self.jobs["Stamps"] = AuditMaintenanceJob(self.timestamper.is_due, self.timestamper.step)
@@ -120,6 +123,7 @@ class AuditMaintenance:
         coordinator.singleton(AuditLog).finalized.other_sources = self._remote_sources
         node.calls.serve(CLOSE_AUDIT_LOG, self._close_chain)
         coordinator.segments_complete = self.disk.is_complete
+        coordinator.has_moved_records = self.disk.has_moved_records
         _by_coordinator[coordinator] = self
 
     def close(self) -> None:

@@ -23,6 +23,7 @@ from node.features.audit.storage.merkle import leaves_of, path_of, root_of
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import AuditSegment
+from node.features.audit.storage.stubs import is_stub, leaves_of_lines
 
 
 async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | None) -> InclusionProof:
@@ -37,6 +38,12 @@ async def build_inclusion_proof(leader: Coordinator, number: int, tenant: str | 
     found = await log.read(number - 1, number)
     if found.start.number >= number:
         raise NotFound(f"record {number} of the audit log no longer exists on any voter or in any archive")
+    if found.texts and is_stub(found.texts[0]):
+        if tenant is not None:
+            raise _no_record(number)
+        raise NotFound(
+            f"record {number} has moved to another partition with its tenant; only an earlier archive can prove it"
+        )
     if not found.texts or tenant not in (None, decode_audit_row(found.texts[0]).tenant):
         raise _no_record(number)
     segment = log.segments.find_by_record(number)
@@ -77,6 +84,8 @@ def _single_record_segment(found: AuditRecordRange) -> AuditSegment:
 async def _record_and_merkle_path(copy: SegmentCopy, number: int) -> tuple[bytes, list[bytes]]:
     block = copy.block_of(number)
     texts, at = await copy.texts(block), number - copy.first_of(block)
-    leaves = leaves_of(texts)
+    if is_stub(texts[at]):  # It was removed just now.
+        raise _no_record(number)
+    leaves = leaves_of_lines(texts)
     await asyncio.sleep(0)
     return texts[at], path_of(leaves, at) + path_of([each.root for each in copy.index.head.blocks], block)

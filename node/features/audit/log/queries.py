@@ -35,6 +35,7 @@ from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.stubs import is_stub, line_digest
 from node.identity.chain_signatures import AUDIT
 from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.fields import Plain
@@ -119,7 +120,7 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
     """Get one chunk of an audit export.
 
     `after` is -1 for the first chunk, and `up_to` is 0 for no limit. Only the filter's times and tenant apply. Records
-    of other tenants are exported as hashes.
+    of other tenants, and removed records, are exported as hashes.
     """
 
     method = "engine.audit"
@@ -147,9 +148,11 @@ class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
         await log.check(found)
         hash = found.start.hash
         for at, text in enumerate(found.texts, start=1):
-            hash = link(hash, digest(text))
-            is_visible = audit_filter.tenant is None or audit_filter.tenant == record_of(text).tenant
-            lines.append(record_line(text, hash) if is_visible else withheld_line(digest(text), hash))
+            hash = link(hash, inner := line_digest(text))
+            is_visible = not is_stub(text) and (
+                audit_filter.tenant is None or audit_filter.tenant == record_of(text).tenant
+            )
+            lines.append(record_line(text, hash) if is_visible else withheld_line(inner, hash))
             if at % _SLICE == 0:
                 await asyncio.sleep(0)
         if found.texts and found.end.number < up_to:

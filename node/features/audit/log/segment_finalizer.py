@@ -15,6 +15,7 @@ from node.features.audit.log.state import AddFinalizedSegment, DropSegments, Res
 from node.features.audit.storage.corruption import decode_audit_row, report_corruption
 from node.features.audit.storage.index import INDEX, RECORDS, SegmentDamaged
 from node.features.audit.storage.reader import AuditLog
+from node.features.audit.storage.removals import pending_removals
 from node.features.audit.storage.segment_writer import write_segment
 from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
 
@@ -52,7 +53,12 @@ class SegmentFinalizer:
         if not count or not coordinator.history_complete:
             return False
         is_over = self._hour[0] != last_finalized or coordinator.cluster_clock.now() * 1000 >= self._hour[1]
-        return is_over or last_finalized < self.requested_up_to or count >= self._count_max
+        return is_over or last_finalized < self._needed_up_to() or count >= self._count_max
+
+    def _needed_up_to(self) -> int:
+        """Return the last record that must be finalized early. Records can be removed only from finalized segments."""
+        removals = pending_removals(self._coordinator.state).values()
+        return max([self.requested_up_to, *(each.up_to for each in removals)])
 
     async def step(self) -> None:
         """Finalize all segments that are due. Raises `ThaiyyalError` or `OSError`."""
@@ -66,7 +72,7 @@ class SegmentFinalizer:
         coordinator, before = self._coordinator, self._log.segments.newest
         found = await self._log.read_rows(before.last, before.last + 1)
         if found.start.number > before.last:
-            again_at = self._missed_at + (1 if before.last < self.requested_up_to else HOUR_MS / 1000)
+            again_at = self._missed_at + (1 if before.last < self._needed_up_to() else HOUR_MS / 1000)
             if now < again_at:  # With very low retention, every flush deletes some records.
                 self._hour = before.last, int(again_at * 1000)
                 return False
@@ -84,7 +90,7 @@ class SegmentFinalizer:
         hour_end = (decode_audit_row(found.texts[0]).at // HOUR_MS + 1) * HOUR_MS
         self._hour = before.last, hour_end
         full = before.last + self._count_max
-        is_requested = before.last < self.requested_up_to
+        is_requested = before.last < self._needed_up_to()
         if not is_requested and head.number < full and now * 1000 < hour_end:
             return False
         last = min(full, head.number, max(before.last + 1, await self._log.last_before(hour_end)))
@@ -151,10 +157,14 @@ class SegmentFinalizer:
         start = await self._log.start()
         if start.number < segment.last or not self._coordinator.history_complete:
             return False
+        versions = self._log.files.versions_of(segment)
         for source in (self._log.files, *self._log.finalized.other_sources(segment)):
-            if None not in [await source.piece(segment, end, 0, 1) for end in (INDEX, RECORDS)]:
-                return False
-        return True
+            for (
+                each
+            ) in versions:  # Oldest first, because a voter stores a version before it deletes the last.
+                if None not in [await source.piece(each, end, 0, 1) for end in (INDEX, RECORDS)]:
+                    return False
+        return versions == self._log.files.versions_of(segment)
 
     async def _drop(self, lost: list[AuditSegment]) -> None:
         records = f"{lost[0].first}-{lost[-1].last}" if self._is_premature_loss(lost[0]) else ""

@@ -45,7 +45,7 @@ class VoterSegmentSource:
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
         """Read a byte range of a segment file, or return None if the voter does not have the file."""
-        request = msgspec.msgpack.encode(_RangeRequest(segment.name + end, start, size))
+        request = msgspec.msgpack.encode(_RangeRequest(segment.file(end), start, size))
         found = bytearray()
         try:
             async with asyncio.timeout(read_timeout_s(size)):

@@ -9,8 +9,17 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.state import ApplyContext
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
-from node.feature_levels import AUDIT_LOG_LEVEL
+from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.features.audit.storage.removals import (
+    SEGMENT_REMOVALS,
+    TENANT_REMOVALS,
+    VERSIONS_MAX,
+    SegmentRemoval,
+    TenantRemoval,
+    versions_of,
+)
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, follows
+from node.features.audit.storage.stubs import REMOVAL_ACTION
 
 STORED_STAMPS_MAX: Final = 32
 """The number of recent timestamps that are replicated, so that none is lost with a leader.
@@ -229,3 +238,63 @@ class RecordFinalizeRequest(Command, frozen=True, tag=229):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("sealAudit", "", of_cluster=True)
+
+
+class StartRecordRemoval(InternalCommand, frozen=True, tag=590):
+    """Record that the partition `target` has committed a moved tenant's records up to a number."""
+
+    feature_level = LEVEL_0_23
+    moved_tenant: str
+    target: str
+    up_to: int
+
+    def apply(self, context: ApplyContext) -> None:
+        rows = TENANT_REMOVALS.of(context.state)
+        known = rows.get(self.moved_tenant, TenantRemoval("", 0))
+        if known.up_to < self.up_to <= context.state.audit.number:
+            rows[self.moved_tenant] = TenantRemoval(self.target, self.up_to, known.done)
+
+
+class RemoveRecords(Command, frozen=True, tag=591):
+    """Add the next version of a segment. The command's audit record justifies the stubs of that version."""
+
+    feature_level = LEVEL_0_23
+    segment: int
+    version: int
+    removal: SegmentRemoval
+    size: int
+    about: str
+
+    def apply(self, context: ApplyContext) -> None:
+        state, removal = context.state, self.removal
+        segments, versions = SEGMENTS.of(state), SEGMENT_REMOVALS.of(state)
+        segment, committed = segments.get(self.segment), TENANT_REMOVALS.of(state).get(removal.tenant)
+        if committed is None or removal.up_to > committed.up_to:
+            raise Refusal("conflict", f"no other partition has these records of the tenant {removal.tenant}")
+        if segment is None or segment.is_gone or len(versions_of(state, segment)) != self.version:
+            raise Refusal("conflict", f"segment {self.segment} has changed")
+        if len(versions) >= VERSIONS_MAX:
+            for key in sorted(versions):
+                if (old := segments.get(key[0])) is None or (old.is_gone and not old.lost_at):
+                    del versions[key]
+        if len(versions) >= VERSIONS_MAX:
+            text = f"records have been removed from segments {VERSIONS_MAX} times"
+            raise Refusal("overloaded", text, limit="VERSIONS_MAX")
+        versions[self.segment, self.version] = removal
+        segments.put(replace(segment, size=self.size))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription(REMOVAL_ACTION, self.removal.tenant, self.about, of_cluster=True)
+
+
+class AdvanceRecordRemoval(InternalCommand, frozen=True, tag=592):
+    """Record that the segments up to the record `done` need no further version for a moved tenant."""
+
+    feature_level = LEVEL_0_23
+    moved_tenant: str
+    done: int
+
+    def apply(self, context: ApplyContext) -> None:
+        rows = TENANT_REMOVALS.of(context.state)
+        if (row := rows.get(self.moved_tenant)) is not None and row.done < self.done <= row.up_to:
+            rows[self.moved_tenant] = replace(row, done=self.done)

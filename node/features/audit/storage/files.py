@@ -7,7 +7,7 @@ import contextlib
 import os
 import re
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -17,7 +17,10 @@ from node.features.audit.storage.index import INDEX, RECORDS, STAMP, SUFFIXES
 from node.features.audit.storage.segments import AuditSegment
 
 FOLDER: Final = "audit"
-FILE_NAME: Final = re.compile(rf"([0-9]{{10}}-[0-9a-f]{{16}})({'|'.join(map(re.escape, SUFFIXES))})")
+FILE_NAME: Final = re.compile(
+    rf"([0-9]{{10}}-[0-9a-f]{{16}})(?:\.[0-9a-f]{{16}})?({'|'.join(map(re.escape, SUFFIXES))})"
+)
+"""Matches the name of a segment, its version unless that is the original, and a suffix."""
 _DRAFT: Final = ".part"
 
 
@@ -39,6 +42,10 @@ class SegmentFiles:
         self.folder = data_dir / FOLDER
         self._sizes: dict[str, int] = {}  # By file name.
         self.size = 0
+        self.revision = 0
+        """A number that rises whenever a file is stored or deleted."""
+        self.versions_of: Callable[[AuditSegment], list[AuditSegment]] = lambda segment: [segment]
+        """Returns a segment, followed by its later versions."""
         self.damaged: set[str] = set()
         """The names of segments whose files were found to be damaged."""
         with contextlib.suppress(FileNotFoundError):
@@ -49,6 +56,7 @@ class SegmentFiles:
                     self._count(entry.name, entry.stat().st_size)
 
     def _count(self, file: str, size: int | None) -> None:
+        self.revision += 1
         self.size += (size or 0) - self._sizes.pop(file, 0)
         if size is not None:
             self._sizes[file] = size
@@ -59,8 +67,19 @@ class SegmentFiles:
 
     def has(self, segment: AuditSegment) -> bool:
         """Return whether the segment's records and index are here and not known to be damaged."""
-        name = segment.name
-        return name + RECORDS in self._sizes and name + INDEX in self._sizes and name not in self.damaged
+        return self.stored_version(segment) is not None
+
+    def stored_version(self, segment: AuditSegment) -> AuditSegment | None:
+        """Return the newest version of the segment that is here, unless it is known to be damaged."""
+        for each in () if segment.name in self.damaged else reversed(self.versions_of(segment)):
+            if each.file(RECORDS) in self._sizes and each.file(INDEX) in self._sizes:
+                return each
+        return None
+
+    def outdated_files(self, segment: AuditSegment) -> list[str]:
+        """Return the segment's files that do not belong to its newest version."""
+        files = (each.file(end) for each in self.versions_of(segment)[:-1] for end in (INDEX, RECORDS))
+        return [file for file in files if file in self._sizes]
 
     def has_stamp(self, segment: AuditSegment) -> bool:
         """Return whether the segment's timestamp file is here."""
@@ -68,7 +87,9 @@ class SegmentFiles:
 
     async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
         """Read a range of one of the segment's files. See `SegmentSource`."""
-        return await self.piece_of(segment.name + end, start, size)
+        if end == INDEX and segment.file(RECORDS) not in self._sizes:
+            return None  # A crash has interrupted the storing of this version, so readers must use the older one.
+        return await self.piece_of(segment.file(end), start, size)
 
     async def piece_of(self, file: str, start: int, size: int) -> bytes | None:
         """Read a range of the file with this name, or return None if it does not exist."""
@@ -88,7 +109,7 @@ class SegmentFiles:
 
     async def store(self, segment: AuditSegment, drafts: SegmentDrafts) -> None:
         """Durably store the drafts as the segment's files. Raises OSError."""
-        await self._store({segment.name + RECORDS: drafts.records, segment.name + INDEX: drafts.index})
+        await self._store({segment.file(RECORDS): drafts.records, segment.file(INDEX): drafts.index})
         self.damaged.discard(segment.name)
 
     async def store_stamp(self, segment: AuditSegment, stamp: bytes) -> None:
@@ -112,11 +133,15 @@ class SegmentFiles:
 
     async def remove(self, names: Iterable[str]) -> None:
         """Delete all files of these segments. Raises OSError."""
-        for name in names:
-            for file in [name + end for end in SUFFIXES if name + end in self._sizes]:
-                await asyncio.to_thread((self.folder / file).unlink, missing_ok=True)
-                self._count(file, None)
-            self.damaged.discard(name)
+        if doomed := set(names):
+            await self.remove_files(sorted(file for file in self._sizes if file.partition(".")[0] in doomed))
+            self.damaged -= doomed
+
+    async def remove_files(self, files: Iterable[str]) -> None:
+        """Delete the files with these names. Raises OSError."""
+        for file in files:
+            await asyncio.to_thread((self.folder / file).unlink, missing_ok=True)
+            self._count(file, None)
 
 
 @contextlib.contextmanager

@@ -41,7 +41,20 @@ class FinalizedSegments:
         self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool = True
     ) -> T:
         """Run `work` on the first readable copy, skipping the local one unless `here`. Raises `SegmentUnreadable`."""
-        known = self._open.pop(segment.name, None)
+        while True:
+            stored = self.files.stored_version(segment)
+            try:
+                return await self._use(segment, work, here=here)
+            except SegmentUnreadable:
+                if stored is None or self.files.stored_version(segment) in (None, stored):
+                    raise  # Otherwise a new version has replaced the files while they were being read.
+
+    async def _use(
+        self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool
+    ) -> T:
+        known, versions = self._open.pop(segment.name, None), self.files.versions_of(segment)
+        if known is not None and known.versions[-1].digest != versions[-1].digest:
+            known = None
         if here and known is not None and (known.source is self.files or not self.files.has(segment)):
             try:
                 return await self._run_and_cache(known, work)
@@ -51,7 +64,7 @@ class FinalizedSegments:
         is_known = True
         for source in [*([self.files] if here else []), *self.other_sources(segment)]:
             try:
-                if (copy := await SegmentCopy.at(source, segment)) is not None:
+                if (copy := await SegmentCopy.at(source, versions)) is not None:
                     return await self._run_and_cache(copy, work)
             except SegmentDamaged as error:
                 troubles.append(f"{source.where}: {error}")

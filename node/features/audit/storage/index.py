@@ -79,7 +79,7 @@ class SegmentIndex:
     def __init__(self, front: bytes, digest: bytes) -> None:
         """Parse and verify an index from at least its first `front_size` bytes. Raises `SegmentDamaged`."""
         begin, end = _head_at(front)
-        if sha256(front[begin:end]).digest() != digest:
+        if head_digest(front) != digest:
             raise SegmentDamaged("its index does not match the cluster's checksum")
         self.head = msgspec.msgpack.decode(front[begin:end], type=SegmentIndexHead)
         if begin != _FIXED.size + 8 * (len(self.head.blocks) + 1):
@@ -129,6 +129,11 @@ class SegmentIndex:
 def front_size(begin: bytes) -> int:
     """Return the offset at which an index's head ends, given its first bytes. Raises `SegmentDamaged`."""
     return _head_at(begin)[1]
+
+
+def head_digest(front: bytes) -> bytes:
+    """Return the digest of an index's head. Raises `SegmentDamaged`."""
+    return sha256(front[slice(*_head_at(front))]).digest()
 
 
 def _head_at(front: bytes) -> tuple[int, int]:

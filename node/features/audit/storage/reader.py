@@ -6,7 +6,7 @@ import asyncio
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.interface.audit import digest, extend_chain, link, record_of
+from node.coordinator.interface.audit import digest, link
 from node.coordinator.interface.stores import ChainPosition
 from node.errors import Unavailable
 from node.features.audit.storage.corruption import report_corruption
@@ -14,9 +14,11 @@ from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.finalized_segments import FinalizedSegments
 from node.features.audit.storage.index import BLOCK_RECORDS
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.removals import versions_of
 from node.features.audit.storage.search import AuditSearch, AuditSearchPage
 from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, AuditSegments
+from node.features.audit.storage.stubs import chain_of_lines, may_have_stubs, parse_record_time
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -28,7 +30,7 @@ _SLICE: Final = 512  # Records hashed per event loop iteration, in about 1 ms.
 
 
 class AuditRecordRange(NamedTuple):
-    """Records `start.number + 1` to `end.number`, oldest first, as their canonical texts."""
+    """Records `start.number + 1` to `end.number`, oldest first, as their canonical texts or stubs."""
 
     start: ChainPosition
     texts: list[bytes]
@@ -44,6 +46,7 @@ class AuditLog:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator = coordinator
         self.files = SegmentFiles(coordinator.directory)
+        self.files.versions_of = lambda segment: versions_of(coordinator.state, segment)
         self.finalized = FinalizedSegments(self.files)
         self._verified: dict[int, bytes] = {}  # Positions that are known to chain to the head.
 
@@ -132,6 +135,8 @@ class AuditLog:
             )
         if len(texts) != end.number - start.number:
             raise report_corruption(f"records of the audit log after {start.number} are missing")
+        if may_have_stubs(lines):
+            raise report_corruption(f"a record of the audit log after {start.number} was replaced by a stub")
         return AuditRecordRange(start, texts, end)
 
     async def _read_finalized(self, segment: AuditSegment, after: int, up_to: int) -> AuditRecordRange:
@@ -185,7 +190,7 @@ class AuditLog:
         async def locate(copy: SegmentCopy) -> int:
             at = bisect_left(copy.index.head.blocks, ms, key=lambda block: block.until)
             texts = await copy.texts(at)
-            return copy.first_of(at) - 1 + bisect_left(texts, ms, key=lambda text: record_of(text).at)
+            return copy.first_of(at) - 1 + bisect_left(texts, ms, key=parse_record_time)
 
         try:
             return await self.finalized.use(segment, locate)
@@ -266,6 +271,6 @@ class AuditLog:
 
 async def _chained(hash: bytes, texts: list[bytes]) -> bytes:
     for at in range(0, len(texts), _SLICE):
-        hash = extend_chain(hash, texts[at : at + _SLICE])
+        hash = chain_of_lines(hash, texts[at : at + _SLICE])
         await asyncio.sleep(0)
     return hash

@@ -12,6 +12,7 @@ from node.features.audit.storage.index import BLOCK_RECORDS
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import AuditSegment
+from node.features.audit.storage.stubs import without_stubs
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -175,7 +176,7 @@ class AuditSearch:
             if last <= self._after or first > self._up_to:
                 continue
             texts = await self._texts_of(segment, block)
-            texts = texts[max(0, self._after + 1 - first) : self._up_to + 1 - first]
+            texts = list(without_stubs(texts[max(0, self._after + 1 - first) : self._up_to + 1 - first]))
             for any_of in self._needles:
                 if len(any_of) == 1:
                     texts = [text for text in texts if any_of[0] in text]

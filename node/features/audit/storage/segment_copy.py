@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator, Sequence
 from typing import BinaryIO, Final, Protocol, Self
 
 from node.errors import Unavailable
@@ -16,9 +17,12 @@ from node.features.audit.storage.index import (
     SegmentIndex,
     blocks_in,
     front_size,
+    head_digest,
 )
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.removals import SegmentVersion
 from node.features.audit.storage.segments import AuditSegment
+from node.features.audit.storage.stubs import with_stubs
 
 _COPIED_BYTES: Final = 4 << 20  # The size of one read when copying.
 
@@ -46,20 +50,30 @@ def read_timeout_s(size: int) -> float:
 class SegmentCopy:
     """A segment at one source. Its methods raise `SegmentDamaged`, and any error of the source."""
 
-    def __init__(self, source: SegmentSource, segment: AuditSegment, index: SegmentIndex) -> None:
+    def __init__(
+        self, source: SegmentSource, versions: Sequence[AuditSegment], at: int, index: SegmentIndex
+    ) -> None:
         self.source = source
-        self.segment = segment
+        self.versions = versions
+        self.segment = versions[at]
+        """The version that the source has."""
+        self._later = [each for each in versions[at + 1 :] if isinstance(each, SegmentVersion)]
         self.index = index
 
     @classmethod
-    async def at(cls, source: SegmentSource, segment: AuditSegment) -> Self | None:
-        """Open the source's copy of the segment, or return None if it has none."""
-        front = await source.piece(segment, INDEX, 0, FRONT_BYTES)
-        if front is None:
+    async def at(cls, source: SegmentSource, versions: Sequence[AuditSegment]) -> Self | None:
+        """Open the source's newest copy of a segment, given all its versions, or return None if it has none."""
+        for segment in reversed(versions):
+            if (front := await source.piece(segment, INDEX, 0, FRONT_BYTES)) is not None:
+                break
+        else:
             return None
         if (more := front_size(front) - len(front)) > 0:
             front += await source.piece(segment, INDEX, len(front), more) or b""
-        return cls(source, segment, SegmentIndex(front, segment.digest))
+        # An archive's file names do not show which version it has.
+        digest = head_digest(front) if len(versions) > 1 else b""
+        at = next((at for at, each in enumerate(versions) if each.digest == digest), 0)
+        return cls(source, versions, at, SegmentIndex(front, versions[at].digest))
 
     def block_of(self, record: int) -> int:
         """Return the block that contains the record with this number."""
@@ -80,10 +94,18 @@ class SegmentCopy:
         return sorted(blocks_in(bucket, criteria.target).intersection(blocks))
 
     async def texts(self, block: int) -> list[bytes]:
-        """Return the canonical texts of the block's records."""
+        """Return the canonical texts of the block's records and stubs, as the newest version has them."""
         packed = await self._piece(RECORDS, self.index.offsets[block], self.index.offsets[block + 1])
         lines = await asyncio.to_thread(self.index.lines_of, block, packed)
-        return lines.split(b"\n")[:-1]
+        texts = lines.split(b"\n")[:-1]
+        for each in self._later:
+            texts = await asyncio.to_thread(with_stubs, texts, each.tenant, each.up_to)
+        return texts
+
+    async def blocks(self) -> AsyncIterator[list[bytes]]:
+        """Yield the `texts` of every block."""
+        for block in range(len(self.index.head.blocks)):
+            yield await self.texts(block)
 
     async def check(self, into: SegmentDrafts | None = None, *, bytes_per_s: float = float("inf")) -> None:
         """Read and verify the whole segment, and copy it to `into` if that is given."""

@@ -15,13 +15,14 @@ from functools import partial
 from typing import BinaryIO, Final
 
 import msgspec
+from msgspec.structs import replace
 
-from node.errors import Unavailable
+from node.errors import Conflict, Unavailable
 from node.features.audit.storage import segmenter
-from node.features.audit.storage.files import SegmentFiles
+from node.features.audit.storage.files import SegmentDrafts, SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
-from node.features.audit.storage.segments import AuditSegment
+from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
 from node.framing import (
     encode_frame,
 )
@@ -49,15 +50,35 @@ async def write_segment(
     Its files are stored only if the `with` block succeeds. Raises `SegmentDamaged`, Unavailable or OSError.
     """
     with files.drafts() as drafts:
-        async with _segmenter(count) as handler:
-            async for texts in blocks:
-                await _write(
-                    handler, SegmenterRequest(before, count, b"\n".join([*texts, b""])), drafts.records
-                )
-            segment = await _write(handler, SegmenterRequest(before, count), drafts.index)
-        assert segment is not None
+        segment = await _build(drafts, before, count, blocks)
         yield segment
         await files.store(segment, drafts)
+
+
+async def rebuild_segment(
+    drafts: SegmentDrafts, segment: AuditSegment, blocks: AsyncIterator[list[bytes]]
+) -> AuditSegment:
+    """Write another version of a segment to `drafts`. Raises Conflict if it does not match the segment's seal."""
+    made = await _build(drafts, predecessor_of(segment), segment.count, blocks)
+    if (made.last, made.hash, made.root) != (segment.last, segment.hash, segment.root):
+        raise Conflict(f"the new version of segment {segment.number} does not match its seal")
+    return made
+
+
+def predecessor_of(segment: AuditSegment) -> AuditSegment:
+    """Return as much of the previous segment as is needed to build this one."""
+    return replace(BEFORE_ALL, number=segment.number - 1, last=segment.first - 1, hash=segment.previous)
+
+
+async def _build(
+    drafts: SegmentDrafts, before: AuditSegment, count: int, blocks: AsyncIterator[list[bytes]]
+) -> AuditSegment:
+    async with _segmenter(count) as handler:
+        async for texts in blocks:
+            await _write(handler, SegmenterRequest(before, count, b"\n".join([*texts, b""])), drafts.records)
+        segment = await _write(handler, SegmenterRequest(before, count), drafts.index)
+    assert segment is not None
+    return segment
 
 
 async def _handle_in_thread(local: Segmenter, request: SegmenterRequest) -> SegmenterResponse:

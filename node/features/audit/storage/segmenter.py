@@ -16,10 +16,10 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.audit import DONE, REPEATED, extend_chain
-from node.features.audit.storage import index
+from node.coordinator.interface.audit import DONE, REPEATED
+from node.features.audit.storage import index, stubs
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
-from node.features.audit.storage.merkle import leaves_of, root_of
+from node.features.audit.storage.merkle import root_of
 from node.features.audit.storage.segments import AuditSegment
 from node.framing import (
     read_from_node,
@@ -89,7 +89,7 @@ class Segmenter:
 
     def _add(self, lines: bytes) -> bytes:
         texts, at = lines.split(b"\n")[:-1], len(self._blocks)
-        records = _read(texts, self._last + 1)
+        records = _read(texts, self._last + 1, has_stubs=stubs.may_have_stubs(lines))
         callers, actions, tenants = self._names
         index.add_names(callers, {each.who for each in records}, at)
         index.add_names(actions, {each.action for each in records}, at)
@@ -100,9 +100,9 @@ class Segmenter:
         for target in dict.fromkeys([each.target for each in records if each.target]):
             fingerprint = index.target_fingerprint(target)
             buckets[fingerprint[0] % len(buckets)] += fingerprint[1:] + end
-        root, digest = root_of(leaves_of(texts)), sha256(lines).digest()
+        root, digest = root_of(stubs.leaves_of_lines(texts)), sha256(lines).digest()
         self._blocks.append(SegmentBlock(records[0].at, records[-1].at, self._hash, root, len(lines), digest))
-        self._last, self._hash = self._last + len(records), extend_chain(self._hash, texts)
+        self._last, self._hash = self._last + len(records), stubs.chain_of_lines(self._hash, texts)
         packed = zlib.compress(lines, _COMPRESSION_LEVEL, GZIP)
         self._offsets.append(self._offsets[-1] + len(packed))
         return packed
@@ -125,14 +125,21 @@ class Segmenter:
         return SegmenterResponse(file, segment)
 
 
-def _read(texts: Sequence[bytes], first: int) -> list[_IndexedFields]:
+def _read(texts: Sequence[bytes], first: int, *, has_stubs: bool) -> list[_IndexedFields]:
     try:
-        records = list(map(_decode_indexed_fields, texts))
+        records = list(map(_decode_line if has_stubs else _decode_indexed_fields, texts))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise SegmentDamaged(f"record {first} or a later one cannot be read") from error
     if [each.number for each in records] != list(range(first, first + len(records))):
         raise SegmentDamaged(f"the records starting at {first} have unexpected numbers")
     return records
+
+
+def _decode_line(text: bytes) -> _IndexedFields:
+    """Decode a record, or a stub as a record whose names are empty."""
+    return _decode_indexed_fields(
+        text[:-1] + b',"tenant":"","who":"","action":""}' if stubs.is_stub(text) else text
+    )
 
 
 def main() -> None:

@@ -42,6 +42,10 @@ class AuditSegment(Struct, array_like=True, frozen=True, gc=False):
         """The base name of the segment's files, without an extension."""
         return f"{self.number:010d}-{self.hash.hex()[:16]}"
 
+    def file(self, end: str) -> str:
+        """Return the name that the segment's file with this suffix has on a voter."""
+        return self.name + end
+
     @property
     def count(self) -> int:
         """The number of records."""

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec.json import encode
 
 from node.coordinator.interface.audit import DONE, REPEATED, record_of
+from node.features.audit.storage.stubs import without_stubs
 from node.features.audit.streams import ocsf
 from node.features.audit.streams.progress import StreamProgress
 from node.features.audit.streams.state import AuditStreamSpec
@@ -25,11 +26,6 @@ _NUMBER_AT: Final = len(b'{"number":')
 def parse_record_number(text: bytes) -> int:
     """Return the number in a canonical record text."""
     return int(text[_NUMBER_AT : text.index(b",")])
-
-
-def parse_record_time(text: bytes) -> int:
-    """Return the time in a canonical record text, in milliseconds."""
-    return int(text.split(b",", 2)[1][len(b'"at":') :])
 
 
 def are_refusals(texts: Sequence[bytes]) -> list[bool]:
@@ -54,6 +50,7 @@ class AuditStreamFormatter:
 
     def select(self, texts: Sequence[bytes]) -> Sequence[bytes]:
         """Return the records that pass the stream's filter."""
+        texts = without_stubs(texts)
         for search in self._searches:
             texts = list(filter(search, texts))
         return list(compress(texts, are_refusals(texts))) if self._spec.only_refused else texts

@@ -12,7 +12,8 @@ from itertools import islice
 from struct import Struct
 from typing import Final
 
-from node.features.audit.streams.formatter import are_refusals, parse_record_number, parse_record_time
+from node.features.audit.storage.stubs import parse_record_time
+from node.features.audit.streams.formatter import are_refusals, parse_record_number
 
 _NANOSECONDS: Final = Struct("<Q").pack
 _FIELDS_MAX: Final = 32

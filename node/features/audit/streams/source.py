@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.stores import ChainPosition
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
-from node.features.audit.streams.formatter import parse_record_time
+from node.features.audit.storage.stubs import parse_record_time
 
 backlog_per_s_max: Final = 50_000
 """The limit on backlog records per second, across all streams."""

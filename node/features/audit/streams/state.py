@@ -136,6 +136,18 @@ STREAMS: Final = Table(
 )
 
 
+def has_unsent_records(state: State, tenant: str, up_to: int) -> bool:
+    """Return whether a stream has yet to deliver a moved tenant's records of this partition, up to a number.
+
+    The tenant's own streams do not count, because they have moved with it and read the copy of its records.
+    """
+    return any(
+        (stream.moves[-1].then if stream.moves else stream.progress).complete_up_to < up_to
+        for (owner, _), stream in STREAMS.of(state).items()
+        if owner != tenant and stream.spec.tenant in (None, tenant)
+    )
+
+
 def stream_label(key: StreamKey) -> str:
     """Return the stream's name for messages and metrics."""
     return key[1] if key[0] == CLUSTER else "/".join(key)

@@ -17,8 +17,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from node.features.audit.storage.stubs import parse_record_time
 from node.features.audit.streams.destinations import describe_url_refusal
-from node.features.audit.streams.formatter import are_refusals, parse_record_time
+from node.features.audit.streams.formatter import are_refusals
 from node.features.audit.streams.progress import RejectedRecords
 from node.features.audit.streams.sink import (
     SinkConfig,

@@ -14,6 +14,7 @@ import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import cached_property
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -170,6 +171,67 @@ class Case:
             return value
         pairs = [*value.items(), ("later", [1.5, None, {"é": True}])]
         return {name: self.shuffled(each) for name, each in self.rng.sample(pairs, len(pairs))}
+
+
+# Stubs.
+
+
+def _with_stubs(case: Case, *, justified: bool = True, **others: Any) -> list[bytes]:
+    """Replace the first record of an inner segment with a stub, and return that segment's lines.
+
+    `others` overrides fields of the record that justifies the stub.
+    """
+    case.one = case.inner
+    lines = [_stub_of(case.one.texts[0]), *case.one.texts[1:]]
+    if justified:
+        about = "stubs " + sha256(lines[0] + b"\n").hexdigest()
+        record = {"number": case.end.last, "at": case.end.until, "tenant": "", "who": "node:n1"}
+        record |= {"action": "removeAuditRecords", "target": "default", "about": about}
+        case.end.texts[-1] = text(record | others)
+    case.put_lines(lines)
+    return lines
+
+
+def _stub_of(record: bytes) -> bytes:
+    place = {name: json.loads(record)[name] for name in ("number", "at")}
+    return text(place | {"removed": sha256(record).hexdigest(), "leaf": sha256(b"\0" + record).hexdigest()})
+
+
+@damage
+def justified_stub(case: Case) -> Outcome:
+    _with_stubs(case)
+    return None
+
+
+@damage
+def stub_without_a_removal_record(case: Case) -> Outcome:
+    _with_stubs(case, justified=False)
+    return "records", case.one.number
+
+
+@damage
+def stub_next_to_a_justified_one(case: Case) -> Outcome:
+    lines = _with_stubs(case)
+    return case.put_lines([*lines[:-1], _stub_of(lines[-1])])
+
+
+@damage
+def stub_instead_of_a_justified_one(case: Case) -> Outcome:
+    _with_stubs(case)
+    return case.put_lines([*case.one.texts[:-1], _stub_of(case.one.texts[-1])])
+
+
+@damage
+def stub_justified_by_a_tenant(case: Case) -> Outcome:
+    _with_stubs(case, tenant="default")
+    return "records", case.one.number
+
+
+@damage
+def stub_whose_removal_record_was_cut_off(case: Case) -> Outcome:
+    _with_stubs(case)
+    case.remove(case.end.name(""))
+    return "records", case.one.number
 
 
 # Valid archives.

@@ -81,6 +81,13 @@ async def test_actions_are_named_after_api_operations(served: Served) -> None:
     own = {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall", "readData", "finishErasure"}
     own |= {"dropAuditRecords", "findAuditRecords", "failAuditArchive", "judgeRelease", "judgeSuggestions"}
     own |= {"changeNodeSettings", "expireApiToken", "auditStreamDown", "keepReportState", "reviewAccess"}
-    own |= {"executeChangeRequest", "adoptPartition", "receiveAuditRecords", "recordMove", "discardTenant"}
+    own |= {
+        "executeChangeRequest",
+        "removeAuditRecords",
+        "adoptPartition",
+        "receiveAuditRecords",
+        "recordMove",
+        "discardTenant",
+    }
     own |= {"closeTenant", "openTenant", "releaseTenant", "resumeTenant", "purgeTenant"}
     assert actions - operations <= own, "no call of the API does these"

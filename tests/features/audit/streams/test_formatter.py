@@ -14,9 +14,10 @@ from ocsf_json_schema import OcsfJsonSchema, OcsfJsonSchemaEmbedded, get_ocsf_sc
 from node.coordinator.state.audit.audit_records import AuditRecord, text_of
 from node.features.api import routes
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.stubs import parse_record_time
 from node.features.audit.streams import ocsf, otlp_logs
 from node.features.audit.streams.destinations import parse_destination
-from node.features.audit.streams.formatter import AuditStreamFormatter, parse_record_number, parse_record_time
+from node.features.audit.streams.formatter import AuditStreamFormatter, parse_record_number
 from node.features.audit.streams.progress import RejectedRecords, StreamProgress
 from node.features.audit.streams.state import AuditStreamSpec
 

@@ -35,6 +35,11 @@ EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)  # noqa: UP017 (Python 3.9)
 HASH = re.compile(r"[0-9a-f]{64}")
 FILE = re.compile(r"(([0-9]{10})-[0-9a-f]{16})\.(seal\.json|jsonl\.gz|tsr)")
 RECORD = re.compile(rb'\{"number":([1-9][0-9]{0,18}),"at":(0|[1-9][0-9]{0,18}),')
+STUB = re.compile(RECORD.pattern + rb'"removed":"([0-9a-f]{64})","leaf":"([0-9a-f]{64})"\}')
+REMOVAL = re.compile(
+    RECORD.pattern
+    + rb'"tenant":"","who":"[^"]*","action":"removeAuditRecords","target":"[^"]*","about":"stubs ([0-9a-f]{64})'
+)
 PEM = re.compile(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----")
 
 # The fields of each object, in the order of its text.
@@ -96,6 +101,14 @@ class Sealed(NamedTuple):
     stamp: Path | None
 
 
+class Stubs(NamedTuple):
+    """The number and digest of a segment's stubs, and the digests of earlier stubs that its records justify."""
+
+    total: int = 0
+    digest: str = ""
+    justifies: frozenset[str] = frozenset()
+
+
 @contextmanager
 def looking_for(kind: str, cluster: str | None, number: int | None) -> Iterator[None]:
     """What does not hold inside, or cannot be read, is a fault of this kind."""
@@ -151,9 +164,13 @@ def check_folder(
             sealed.append(check_seal(folder, number, files.get(number, set()), cas, sealed))
     except Fault as found:
         fault = found  # a fault in the records or stamps before it comes first
-    stamped = check_all_contents(sealed, options.tsa_cas)
+    contents = check_all_contents(sealed, options.tsa_cas)
     if fault:
         raise fault
+    stamped = [time for time, _ in contents]
+    stubbed = check_stubs(
+        folder.name, {one.segment["number"]: contents[at][1] for at, one in enumerate(sealed)}
+    )
 
     outside = stamped[:]
     earliest = None
@@ -172,6 +189,7 @@ def check_folder(
         ([[1, options.start - 1]] if options.start > 1 else [], "segments {} were left out (--from)"),
         (missing, "records {} are missing: the cluster had to let them go"),
         (elsewhere, "records {} are in another archive or folder"),
+        (joined([(n, n) for n in stubbed]), "segments {} lack records that moved to another partition"),
         (unstamped, "segments {} have no time stamp of their own"),
         ([[last["number"]] * 2], "segments behind {} may have been removed"),
     ):
@@ -215,8 +233,8 @@ def check_seal(
     return Sealed(cluster, seal["head"]["chain"], segment, paths.get("jsonl.gz"), paths.get("tsr"))
 
 
-def check_all_contents(sealed: list[Sealed], tsa_cas: list[bytes]) -> list[int | None]:
-    """The time of each one's stamp. Of several faults that of the lowest number is raised."""
+def check_all_contents(sealed: list[Sealed], tsa_cas: list[bytes]) -> list[tuple[int | None, Stubs]]:
+    """The time of each one's stamp, and its stubs. Of several faults that of the lowest number is raised."""
     check = partial(check_contents, tsa_cas=tsa_cas)
     if len(sealed) < 2 or sum(one.records.stat().st_size for one in sealed if one.records) <= ALONE_BYTES_MAX:
         return list(map(check, sealed))
@@ -224,17 +242,27 @@ def check_all_contents(sealed: list[Sealed], tsa_cas: list[bytes]) -> list[int |
         return list(pool.map(check, sealed))
 
 
-def check_contents(sealed: Sealed, tsa_cas: list[bytes]) -> int | None:
-    segment = sealed.segment
+def check_contents(sealed: Sealed, tsa_cas: list[bytes]) -> tuple[int | None, Stubs]:
+    segment, stubs = sealed.segment, Stubs()
     if sealed.chain == HERE:
         with looking_for("records", sealed.cluster, segment["number"]):
             if sealed.records is None:
                 raise ValueError("its records are not there")
-            check_records(sealed.records, segment)
+            stubs = check_records(sealed.records, segment)
     if sealed.stamp is None:
-        return None
+        return None, stubs
     with looking_for("stamp", sealed.cluster, segment["number"]):
-        return check_stamp(read(sealed.stamp, TEXT_BYTES_MAX), segment, tsa_cas)
+        return check_stamp(read(sealed.stamp, TEXT_BYTES_MAX), segment, tsa_cas), stubs
+
+
+def check_stubs(cluster: str, segments: dict[int, Stubs]) -> list[int]:
+    """Require that a later segment justifies each segment's stubs. Return the numbers of those that have stubs."""
+    justified_in = {digest: number for number, stubs in segments.items() for digest in stubs.justifies}
+    for number, stubs in segments.items():
+        if stubs.total and justified_in.get(stubs.digest, 0) <= number:
+            problem = f"stubs replace {stubs.total} of its records, and no later record justifies that"
+            raise Fault("records", cluster, number, problem)
+    return [number for number, stubs in segments.items() if stubs.total]
 
 
 def check_not_late(cluster: str, segment: dict[str, Any], outside: int | None, options: Options) -> None:
@@ -281,7 +309,8 @@ def check_proof(path: Path, options: Options) -> dict[str, Any]:
 # Records, their chain and their tree
 
 
-def check_records(path: Path, segment: dict[str, Any]) -> None:
+def check_records(path: Path, segment: dict[str, Any]) -> Stubs:
+    stub_count, stub_hash, justifies = 0, sha256(), set()
     chain, tree = bytes.fromhex(segment["previous"]), Tree()
     number, last = segment["first"] - 1, segment["last"]
     since = at = None
@@ -292,14 +321,24 @@ def check_records(path: Path, segment: dict[str, Any]) -> None:
             raise ValueError(f"line {number - segment['first'] + 1} is not a record that belongs there")
         at = begins[2]
         since = since or at
-        chain = sha256(chain + sha256(text).digest()).digest()
-        tree.add(text)
+        if stub := STUB.fullmatch(text):
+            digest = bytes.fromhex(stub[3].decode())
+            tree.add_leaf(bytes.fromhex(stub[4].decode()))
+            stub_count += 1
+            stub_hash.update(text + b"\n")
+        else:
+            digest = sha256(text).digest()
+            tree.add(text)
+        if removal := REMOVAL.match(text):
+            justifies.add(removal[3].decode())
+        chain = sha256(chain + digest).digest()
     require(number == last, f"its records end with {number}, not with {last}")
     require(
         (since, at) == (b"%d" % segment["since"], b"%d" % segment["until"]), "its times are not the seal's"
     )
     require(chain.hex() == segment["hash"], "its records do not give the hash in its seal")
     require(tree.root().hex() == segment["root"], "its records do not give the root in its seal")
+    return Stubs(stub_count, stub_hash.hexdigest(), frozenset(justifies))
 
 
 def lines_of(path: Path) -> Iterator[bytes]:
@@ -333,7 +372,9 @@ class Tree:
         self.roots: list[bytes] = []
 
     def add(self, text: bytes) -> None:
-        node = sha256(b"\0" + text).digest()
+        self.add_leaf(sha256(b"\0" + text).digest())
+
+    def add_leaf(self, node: bytes) -> None:
         size = self.size = self.size + 1
         while not size & 1:
             node = sha256(b"\1" + self.roots.pop() + node).digest()

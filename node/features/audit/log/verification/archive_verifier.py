@@ -24,7 +24,7 @@ from node.features.audit.log.archive_format import SegmentStatement, SignedSegme
 from node.features.audit.log.verification import common_checks as common
 from node.features.audit.log.verification.common_checks import DOCUMENT_BYTES_MAX, AuditVerificationError
 from node.features.audit.log.verification.process_pool import parallel_map
-from node.features.audit.log.verification.record_verifier import check_records
+from node.features.audit.log.verification.record_verifier import SegmentStubs, check_records
 from node.identity.chain_signatures import SignedHead
 
 _RECORDS: Final = ".jsonl.gz"
@@ -86,6 +86,7 @@ class _SegmentResult(NamedTuple):
     chain: str
     stamped_at: int | None
     fault: AuditVerificationError | None
+    stubs: SegmentStubs
 
 
 def verify_archive(
@@ -206,19 +207,19 @@ class _SegmentCheck:
         if head.cluster != self.cluster:
             raise AuditVerificationError("moved", f"its seal belongs to cluster {head.cluster[:40]!r}")
         common.check_signed(signed.seal, self._trusted)
-        at = None
+        at, stubs = None, SegmentStubs()
         try:
             if head.chain == archive_format.CHAIN_COMPLETE and segment.first <= segment.last:
                 if _RECORDS not in files.suffixes:
                     raise AuditVerificationError("records", f"its records file, {stem}{_RECORDS}, is missing")
                 with self.files.open(self._name(files, _RECORDS)) as file:
-                    check_records(file, segment)
+                    stubs = check_records(file, segment)
             if _STAMP in files.suffixes:
                 stamp = _read_bounded(self.files, self._name(files, _STAMP))
                 at = common.verify_segment_timestamp(stamp, segment, self._time_authorities)
         except AuditVerificationError as fault:
-            return _SegmentResult(segment, head.chain, None, fault)
-        return _SegmentResult(segment, head.chain, at, None)
+            return _SegmentResult(segment, head.chain, None, fault, stubs)
+        return _SegmentResult(segment, head.chain, at, None, stubs)
 
     def is_worth_parallelizing(self, segments: Sequence[_SegmentFiles]) -> bool:
         """Estimate from the unverified seals whether additional processes would help."""
@@ -303,8 +304,20 @@ class _Chain:
                 "it does not continue the hash chain of the preceding records: either it or they were rewritten",
             )
 
+    def _check_stubs(self) -> None:
+        justified_in = {
+            digest: each.segment.number for each in self.checked for digest in each.stubs.justifies
+        }
+        for each in self.checked:
+            if each.stubs.total and justified_in.get(each.stubs.digest, 0) <= each.segment.number:
+                problem = (
+                    f"stubs replace {each.stubs.total} of its records, and no later record justifies that"
+                )
+                raise AuditVerificationError("records", problem, self.cluster, each.segment.number)
+
     def finish(self, late_hours: float) -> VerifiedClusterFolder:
-        """Check for late timestamps and return the folder's summary. Raises `AuditVerificationError`."""
+        """Check for stubs and late timestamps, and return the summary. Raises `AuditVerificationError`."""
+        self._check_stubs()
         stamped = [(each, each.stamped_at) for each in self.checked if each.stamped_at is not None]
         outside_time, first_late = common.NUMBER_MAX, None
         for each, at in reversed(stamped):
@@ -334,6 +347,9 @@ class _Chain:
             yield f"{_format_ranges('record', missing)}: deleted by the cluster before archiving"
         if elsewhere := self._records(archive_format.CHAIN_ELSEWHERE):
             yield f"{_format_ranges('record', elsewhere)}: written to another archive or folder"
+        if stubbed := _merge_ranges((each.segment.number,) * 2 for each in self.checked if each.stubs.total):
+            total = sum(each.stubs.total for each in self.checked)
+            yield f"{total} of the records in {_format_ranges('segment', stubbed)}: moved to another partition"
         covered = max(
             (each.segment.number for each in self.checked if each.stamped_at is not None), default=0
         )

@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Iterator, Sequence
-from hashlib import sha256
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from node.features.audit.log.archive_format import SegmentStatement
 from node.features.audit.log.verification.common_checks import NUMBER_MAX, AuditVerificationError
-from node.features.audit.storage.merkle import leaves_of, root_of
+from node.features.audit.storage import stubs
+from node.features.audit.storage.merkle import root_of
 
 TEXT_BYTES_MAX: Final = 1024 * 1024
 # Less than `TEXT_BYTES_MAX`, so only the first line of a block can be too long.
@@ -34,8 +34,20 @@ def parse_number_and_time(text: bytes) -> tuple[int, int] | None:
     return int(found[1]), int(found[2])
 
 
-def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
-    """Verify a `.jsonl.gz` file. Raises `AuditVerificationError`, and propagates read errors."""
+class SegmentStubs(NamedTuple):
+    """The number and digest of a segment's stubs, and the digests of earlier stubs that its records justify."""
+
+    total: int = 0
+    digest: str = ""
+    justifies: frozenset[str] = frozenset()
+
+
+def check_records(file: IO[bytes], segment: SegmentStatement) -> SegmentStubs:
+    """Verify a `.jsonl.gz` file. Raises `AuditVerificationError`, and propagates read errors.
+
+    The caller must check that a later segment justifies the stubs.
+    """
+    tally, justifies = stubs.StubTally(), set[str]()
     number, chain = segment.first, bytes.fromhex(segment.previous)
     first = last = b""
     leaves: list[bytes] = []
@@ -50,10 +62,10 @@ def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
             raise AuditVerificationError(
                 "records", f"records were added after its last record, {segment.last}"
             )
-        for text in texts:
-            # Inlines `link`, to save two calls per record.
-            chain = sha256(chain + sha256(text).digest()).digest()
-        leaves += leaves_of(texts)
+        chain = stubs.chain_of_lines(chain, texts)
+        leaves += stubs.leaves_of_lines(texts)
+        tally.add(texts if stubs.may_have_stubs(block) else ())
+        justifies.update(stubs.justified_digests(block))
         while len(leaves) >= _LEAVES:
             roots.append(root_of(leaves[:_LEAVES]))
             del leaves[:_LEAVES]
@@ -74,6 +86,7 @@ def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
         raise AuditVerificationError(
             "records", "the time of its first or last record does not match its seal"
         )
+    return SegmentStubs(tally.count, tally.digest, frozenset(justifies))
 
 
 def _check_numbers(texts: Sequence[bytes], first: int) -> None:
