@@ -339,6 +339,7 @@ def test_schemathesis_finds_no_response_that_violates_the_openapi_document(
         "--exclude-checks=positive_data_acceptance,negative_data_rejection",
         r"--exclude-path-regex=/(\{id\}/events|changes|logs/live)$",
         "--generation-database=none",  # The database would never be read.
+        "--request-timeout=120",  # Installing an integration can take longer than the default of 10 s.
         "--seed=1",
         "--no-color",
         "--warnings=off",
