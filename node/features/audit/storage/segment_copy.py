@@ -51,13 +51,19 @@ class SegmentCopy:
     """A segment at one source. Its methods raise `SegmentDamaged`, and any error of the source."""
 
     def __init__(
-        self, source: SegmentSource, versions: Sequence[AuditSegment], at: int, index: SegmentIndex
+        self,
+        source: SegmentSource,
+        versions: Sequence[AuditSegment],
+        at: int,
+        index: SegmentIndex,
+        named: AuditSegment,
     ) -> None:
         self.source = source
         self.versions = versions
         self.segment = versions[at]
         """The version that the source has."""
         self._later = [each for each in versions[at + 1 :] if isinstance(each, SegmentVersion)]
+        self._named = named  # The version whose file names the source uses.
         self.index = index
 
     @classmethod
@@ -70,10 +76,10 @@ class SegmentCopy:
             return None
         if (more := front_size(front) - len(front)) > 0:
             front += await source.piece(segment, INDEX, len(front), more) or b""
-        # An archive's file names do not show which version it has.
+        # An archive's file names do not show the version, even after an operator has copied them to a voter.
         digest = head_digest(front) if len(versions) > 1 else b""
         at = next((at for at, each in enumerate(versions) if each.digest == digest), 0)
-        return cls(source, versions, at, SegmentIndex(front, versions[at].digest))
+        return cls(source, versions, at, SegmentIndex(front, versions[at].digest), segment)
 
     def block_of(self, record: int) -> int:
         """Return the block that contains the record with this number."""
@@ -137,7 +143,7 @@ class SegmentCopy:
             into.write(packed)
 
     async def _piece(self, end: str, start: int, stop: int) -> bytes:
-        found = await self.source.piece(self.segment, end, start, stop - start) if stop > start else b""
+        found = await self.source.piece(self._named, end, start, stop - start) if stop > start else b""
         if found is None:
             raise Unavailable(f"its file {end} is missing")
         return found

@@ -145,6 +145,22 @@ async def test_an_interrupted_voter_finishes_a_forged_stub_is_repaired_and_a_bac
         assert contents(original / "audit") == expected
 
 
+async def test_a_voter_recovers_a_segment_with_stubs_under_the_file_names_of_an_archive(tmp_path, identity):
+    async with cluster(tmp_path, identity, "a") as rig:
+        await move(rig, "shop")
+        await rig.work()
+        folder = tmp_path / "a" / "audit"
+        expected = contents(folder)
+        for path in list(folder.glob("0000000001-*")):
+            name, _, suffix = path.name.split(".", 2)
+            path.rename(folder / f"{name}.{suffix}")
+        await restart(rig, "a")
+        await rig.lead("a")
+        assert await numbers_of(rig, "stays") == [3, 6, 9]
+        await rig.work()
+        assert contents(folder) == expected
+
+
 async def test_a_stub_in_history_db_is_never_exported_or_finalized(tmp_path, identity):
     async with cluster(tmp_path, identity, "a") as rig:
         [stub] = with_stubs((await all_texts(rig))[-1:], "stays", 9)
