@@ -70,12 +70,13 @@ def audit_records(node):
     return records
 
 
-def reported_interventions(node):
-    """Return the kinds of the manual interventions in the compliance report on all tenants and partitions."""
+def reported_actions(node):
+    """Return the kinds of manual interventions, and the number of reviews, in the compliance report on all tenants."""
     now = datetime.now(UTC)
     path = f"/v1/compliance/reports/soc2?from={now - timedelta(days=1):%F}&to={now:%F}"
     report = eventually(lambda: node.request("GET", path)["report"], timeout_s=60)
-    return [each["kind"] for each in report["interventions"]]
+    [reviews] = [each["looked_at"] for each in report["checks"] if each["id"] == "reviews-held"]
+    return [each["kind"] for each in report["interventions"]], reviews
 
 
 def log_texts(node, id, tenant="shop"):
@@ -147,6 +148,9 @@ def story(tmp_path_factory):
         story.cases = counted(node)[2]
         story.listed = call(node, "GET", "/v1/executions")["executions"]
         story.history = call(node, "GET", f"/v1/executions/{story.large}/history")
+        call(node, "POST", "/v1/access/tokens", {"name": "reviewed", "role": "viewer"})
+        entry, *_ = call(node, "GET", "/v1/access/review")["entries"]
+        call(node, "POST", "/v1/access/review", {"keep": [entry["id"]]})
         story.records = audit_records(node)
         story.down = next(each for each in cluster.nodes.values() if each is not node)
         story.down.kill()
@@ -212,7 +216,7 @@ def test_a_voter_that_was_down_gets_the_tenant_and_no_disk_of_the_source_keeps_i
         expected = [EXPIRED + 4, EXPIRED + 4, story.cases]
         eventually(lambda node=node, expected=expected: counted(node) == expected, timeout_s=90, every_s=1)
         assert counted(node, "other")[0] == HISTORY_MAX + 1
-    assert reported_interventions(story.node) == ["changed_fork"]
+    assert reported_actions(story.node) == (["changed_fork"], 1)
     assert log_texts(story.down, story.other, "other") == (["stays"], [])
     assert story.large.encode() in b"".join(
         path.read_bytes() for path in story.down.data_dir.glob("partitions/eu.*/**/history.db*")
@@ -235,7 +239,7 @@ def test_a_tenant_that_returns_has_nothing_twice_and_its_stream_has_no_gap(story
         after,
     ]
 
-    assert reported_interventions(node) == ["changed_fork"]
+    assert reported_actions(node) == (["changed_fork"], 1)
     found = audit_records(node)
     assert found[-len(records) :] == records
     assert len({record["salt"] for record in found}) == len(found)

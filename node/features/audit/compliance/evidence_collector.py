@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
@@ -26,7 +26,7 @@ from node.feature_levels import COMPLIANCE_LEVEL
 from node.features.audit.compliance import state
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.coverage import ROLLBACKS, PeriodExtent, find_period_extent
-from node.features.audit.compliance.findings import StateEvidence, format_day
+from node.features.audit.compliance.findings import ReviewTimes, StateEvidence, format_day
 from node.features.audit.compliance.log_checks import (
     LOOKBACK_ACTIONS,
     PERIOD_ACTIONS,
@@ -80,13 +80,19 @@ class EvidenceCollector:
     """Collects the evidence for one period. An interrupted step can be retried without counting anything twice."""
 
     def __init__(
-        self, leader: Coordinator, period: ReportPeriod, extent: PeriodExtent, now: int, copied: int = 0
+        self,
+        leader: Coordinator,
+        period: ReportPeriod,
+        extent: PeriodExtent,
+        now: int,
+        copied: int = 0,
+        elsewhere: Sequence[ReviewTimes] = (),
     ) -> None:
         """`copied` is the result of `MovedRecords.copied_up_to` for the period's tenant."""
         self._leader, self._period, self._extent, self._now = leader, period, extent, now
         self._end = min(period.until, now + 1)
         log_checker = self._log_checker = AuditLogChecker(
-            since=period.since, until=self._end, known_from=extent.known_from
+            since=period.since, until=self._end, known_from=extent.known_from, elsewhere=elsewhere
         )
         tenant, rollbacks = period.tenant, AuditRecordFilter(tenant=CLUSTER, actions=frozenset(ROLLBACKS))
         self._rollbacks: list[AuditRecord] = []
@@ -270,19 +276,22 @@ class EvidenceCollector:
         }
         has_records = (extent.has_records or self._has_moved_records) and self._now >= self._period.since
         lacks = (self._log_checker.is_overrun, extent.lacks_before)
-        interventions = self._log_checker.interventions
+        interventions, reviews = self._log_checker.interventions, self._log_checker.review_times()
         self.evidence = ReportEvidence(
-            extent.coverage, has_records, findings, state_evidence, is_stored, *lacks, interventions
+            extent.coverage, has_records, findings, state_evidence, is_stored, *lacks, interventions, reviews
         )
 
 
 _running: Final[WeakKeyDictionary[Coordinator, dict[ReportPeriod, EvidenceCollector]]] = WeakKeyDictionary()
 
 
-async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportEvidence | float:
+async def collect_evidence(
+    leader: Coordinator, period: ReportPeriod, elsewhere: Sequence[ReviewTimes] = ()
+) -> ReportEvidence | float:
     """Work on a period for about `WORK_S`, and return its evidence, or the progress if it is unfinished.
 
-    Raises `Unavailable` or `Overloaded`, and `Conflict` if the log was modified on this node's disk.
+    `elsewhere` holds the access reviews in other partitions. Raises `Unavailable` or `Overloaded`, and `Conflict` if
+    the log was modified on this node's disk.
     """
     if not leader.history_complete:
         raise Unavailable("this node is still copying the audit log from another node; try again in a moment")
@@ -301,7 +310,7 @@ async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportE
         if own >= under_way_max or len(known) >= running_total_max:
             text = f"reports for {len(known)} periods are already being generated; wait for one to finish"
             raise Overloaded(text, limit="reports.under_way_max", retry_after_s=5.0)
-        known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now, copied))
+        known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now, copied, elsewhere))
     collector = known[period]
     collector.requested_at = clock()
     async with collector.lock:

@@ -59,6 +59,13 @@ ComplianceFindings = defaultdict[str, ComplianceFinding]
 """Findings by check ID."""
 
 
+class ReviewTimes(Struct, frozen=True):
+    """The times of one partition's access review decisions, and of the last one that confirmed each token."""
+
+    decisions: list[int] = []
+    tokens: dict[str, int] = {}
+
+
 @schema_name("ProcessingActivity")
 class ProcessingActivity(Struct, frozen=True):
     """An entry in the record of processing activities: one data class in one workflow."""

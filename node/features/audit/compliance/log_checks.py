@@ -8,7 +8,7 @@ findings.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -32,6 +32,7 @@ from node.features.audit.compliance.findings import (
     TARGET,
     ComplianceFindings,
     ExceptionCase,
+    ReviewTimes,
     case_from_record,
     format_day,
     format_time,
@@ -120,7 +121,10 @@ class _Signed(msgspec.Struct):
 class AuditLogChecker:
     """Checks the records from `since` to `until` (exclusive). Records are available from the time `known_from`."""
 
-    def __init__(self, *, since: int, until: int, known_from: int) -> None:
+    def __init__(
+        self, *, since: int, until: int, known_from: int, elsewhere: Sequence[ReviewTimes] = ()
+    ) -> None:
+        """`elsewhere` holds the access reviews in other partitions, which also count as reviews of the cluster."""
         self._since, self._until = since, until
         self._found: ComplianceFindings = defaultdict(GroupedFinding)
         self.interventions: Final = InterventionLog()
@@ -132,6 +136,13 @@ class AuditLogChecker:
         """
         self.recertified_at: dict[str, int] = {}
         """The time at which a review last confirmed each login's access."""
+        for reviews in elsewhere:
+            for token, at in reviews.tokens.items():
+                self._recertify(token, at)
+        self._review_times: list[int] = []
+        self._reviews_elsewhere = sorted(
+            (at for reviews in elsewhere for at in reviews.decisions if at >= known_from), reverse=True
+        )
         self._approved, self._urgent = ChangeRequestIndex(), ChangeRequestIndex()
         self._due: dict[_Key, AuditRecord] = {}  # Undecided emergency requests.
         # Their changes, each with its check.
@@ -225,12 +236,18 @@ class AuditLogChecker:
             self._found["log-uninterrupted"].record_result(
                 case_from_record(failure, f"{what}, and had not recovered when the period started")
             )
+        self._count_reviews_elsewhere(self._until)
         for check in _RECURRING_CHECKS:
             self._check_gap(check, self._until, "")
             found = self._found[check]
             if check in self._last and not (found.looked_at or found.count):
                 found.looked_at = 1  # The last one before the period is recent enough to cover it.
         return self._found
+
+    def review_times(self) -> ReviewTimes:
+        """Return the times of the access reviews, for the report on all partitions."""
+        tokens = {id: at for id, at in self.recertified_at.items() if id.startswith("token:")}
+        return ReviewTimes(self._review_times, tokens)
 
     # ---- administrative actions ----------------------------------------------------------------------------
 
@@ -262,7 +279,10 @@ class AuditLogChecker:
             self._record_result("roles-agreed", record, "")
 
     def _reviewed(self, record: AuditRecord) -> None:
+        self._count_reviews_elsewhere(record.at)
         self._record_occurrence("reviews-held", record)
+        if self._has_capacity(self._review_times):
+            self._review_times.append(record.at)
         is_kept, key = record.about.startswith("keep"), (record.tenant, record.target)
         holder = record.about.partition(" for ")[2] or record.target
         is_own = is_kept and holder in names_of_login(record.who)
@@ -270,11 +290,21 @@ class AuditLogChecker:
             "reviews-by-others", record, f"confirmed {TARGET}, which is their own access" if is_own else ""
         )
         if is_kept:
-            self._track(self.recertified_at, record.target, record.at)
+            self._recertify(record.target, record.at)
             self._revoked_logins.pop(key, None)
         elif record.target.startswith(("token:", *EXTERNAL_LOGIN_PREFIXES)):
             self._track(self._revoked_logins, key, record.number)
             self._found["reviews-followed"].looked_at += 1
+
+    def _recertify(self, login: str, at: int) -> None:
+        self._track(self.recertified_at, login, max(at, self.recertified_at.get(login, 0)))
+
+    def _count_reviews_elsewhere(self, until: int) -> None:
+        while self._reviews_elsewhere and self._reviews_elsewhere[-1] <= until:
+            at = self._reviews_elsewhere.pop()
+            self._check_gap("reviews-held", at, f" until {format_day(at)}")
+            self._last["reviews-held"] = at, None
+            self._found["reviews-held"].looked_at += at >= self._since
 
     # ---- four-eyes approval --------------------------------------------------------------------------------
 

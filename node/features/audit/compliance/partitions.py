@@ -1,6 +1,7 @@
 """Adds the evidence of the other partitions to a report for all tenants.
 
-A partition that must stay within some regions sends only the counts of its checks, and none of its records.
+A partition that must stay within some regions sends only the counts of its checks and the times of its access reviews,
+and none of its records.
 """
 
 from __future__ import annotations
@@ -19,7 +20,12 @@ from node.cluster.rpc.queries import Query
 from node.coordinator.interface.audit import CLUSTER
 from node.errors import NotFound, NotLeader, Unavailable
 from node.features.audit.compliance.evidence_collector import WORK_S, collect_evidence, running_total_max
-from node.features.audit.compliance.findings import ComplianceFinding, ExceptionCase, ProcessingActivity
+from node.features.audit.compliance.findings import (
+    ComplianceFinding,
+    ExceptionCase,
+    ProcessingActivity,
+    ReviewTimes,
+)
 from node.features.audit.compliance.interventions import Intervention
 from node.features.audit.compliance.report import AuditLogCoverage, ReportEvidence, ReportPeriod
 from node.features.audit.log.maintenance import get_audit_maintenance
@@ -34,7 +40,7 @@ _SHARED_CHECKS: Final = frozenset(
         *("three-voters", "trust-replaced", "log-kept", "settings-same"),
     }
 )
-"""The checks of what all partitions share. Only `default` provides their evidence."""
+"""The checks of what all partitions share. Only `default` evaluates them, with the `reviews` of the others."""
 _REUSE_S: Final = 60.0
 """The time between two requests for a report after which its unfinished work is discarded."""
 
@@ -46,6 +52,7 @@ class _PartitionEvidence(Struct, frozen=True):
     interventions_count: int
     interventions: list[Intervention]
     is_incomplete: bool  # because of a size limit, or of missing records from before the period
+    reviews: ReviewTimes
 
 
 async def pack_evidence(leader: Coordinator, period: ReportPeriod) -> bytes:
@@ -65,6 +72,7 @@ async def pack_evidence(leader: Coordinator, period: ReportPeriod) -> bytes:
         found.interventions.count,
         found.interventions.listed() if has_details else [],
         found.is_overrun or found.lacks_before or bool(state and state.left_out),
+        found.reviews,
     )
     return await asyncio.to_thread(lambda: zlib.compress(msgspec.json.encode(evidence), 1))
 

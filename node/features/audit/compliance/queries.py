@@ -93,7 +93,8 @@ class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1
         )
         if others is None:
             return 0.0
-        evidence = await collect_evidence(leader, period)
+        reviews = [each.reviews for each in others.values() if not isinstance(each, str)]
+        evidence = await collect_evidence(leader, period, reviews)
         if not isinstance(evidence, ReportEvidence):
             return evidence
         partitions.forget(period)

@@ -17,6 +17,7 @@ from node.features.audit.compliance.findings import (
     ComplianceFinding,
     ExceptionCase,
     ProcessingActivity,
+    ReviewTimes,
     StateEvidence,
     format_day,
 )
@@ -81,6 +82,7 @@ class ReportEvidence(Struct, frozen=True):
     is_overrun: bool
     lacks_before: bool
     interventions: InterventionLog
+    reviews: ReviewTimes
     notes: tuple[str, ...] = ()  # about partitions
 
 

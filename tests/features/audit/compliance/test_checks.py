@@ -172,6 +172,24 @@ def test_the_text_for_a_missing_review_does_not_change_when_old_records_expire()
     assert words(45) == words(46) != []
 
 
+def test_access_reviews_in_other_partitions_count_for_the_cluster():
+    def checked(days, *elsewhere):
+        checker = log_checks.AuditLogChecker(
+            since=100 * DAY_MS, until=400 * DAY_MS, known_from=0, elsewhere=elsewhere
+        )
+        for day in days:
+            checker.consume(AuditRecord(day, day * DAY_MS, "t", "ann", "reviewAccess", "token:a", "keep: it"))
+        return checker
+
+    assert checked([160]).finish([])["reviews-held"].count == 2
+    checker = checked([160], checked([80, 340]).review_times(), checked([250]).review_times())
+    finding = checker.finish([])["reviews-held"]
+    assert (finding.count, finding.looked_at) == (0, 3)
+    assert checker.recertified_at == {"token:a": 340 * DAY_MS}
+    [case] = checked([160], checked([80, 340]).review_times()).finish([])["reviews-held"].cases
+    assert case.what == "no review is recorded from 1970-06-10 until 1970-12-07"
+
+
 def test_the_approval_of_a_call_without_changes_does_not_count_for_a_later_edit():
     reading = log_checks.AuditLogChecker(since=0, until=DAY_MS, known_from=0)
     reading.consume(AuditRecord(1, 1, "t", "bob", "agree", "rq-1", "continueExecution for workflow w by ann"))
