@@ -36,7 +36,7 @@ rounds_max: Final = 10
 voter leaves.
 """
 _FORMAT: Final = "thaiyyal-analytics-1"
-_LOSS_REASONS: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable", "other_partitions")
+_LOSS_REASONS: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable")
 _PATH: Final = re.compile(
     r"\A[a-z_]{1,40}/tenant=[A-Za-z0-9._-]{1,100}/day=[0-9]{4}-[0-9]{2}-[0-9]{2}/[0-9a-f]{16}\.parquet\Z"
 )
@@ -180,13 +180,16 @@ class _SyncRun:
             )
             text = f"{self._directory} has the tables of {has}, not of {requested}; give another directory"
             raise exits.Stop(text, exits.USAGE)
-        had = {(gap["since"], gap["why"], gap.get("partition")) for gap in before.gaps}
+        if not self._options.accepts_gaps and (moved := _moved_tenants(before, listed)):
+            text = (
+                f"tenant {moved[0]} seems to have moved to another partition, so its files would be deleted"
+            )
+            raise exits.Stop(
+                f"{text}. Save them if you need them, and run it with --accept-gaps", exits.NOT_OK
+            )
+        had = {(gap["since"], gap["why"]) for gap in before.gaps}
         losses = _LOSS_REASONS if listed.node == before.node else (*_LOSS_REASONS, "disk")
-        gaps = [
-            g
-            for g in listed.gaps
-            if g["why"] in losses and (g["since"], g["why"], g.get("partition")) not in had
-        ]
+        gaps = [g for g in listed.gaps if g["why"] in losses and (g["since"], g["why"]) not in had]
         if listed.complete_until < before.complete_until:
             gaps += [gap for gap in listed.gaps if gap["why"] == "behind"]
         if gaps and self._known.keys() - paths and not self._options.accepts_gaps:
@@ -269,6 +272,18 @@ class _SyncRun:
             os.fsync(out.fileno())
         fresh.replace(path)
         _sync_folder(path.parent)
+
+
+def _moved_tenants(before: SyncManifest, listed: TableFiles) -> list[str]:
+    """Return the tenants that have lost all their files, if some tenants live in other partitions.
+
+    Retention deletes the oldest days first, so it explains the loss of files that are older than all others.
+    """
+    if not any(gap["why"] == "other_partitions" for gap in listed.gaps):
+        return []
+    oldest = min((file.day for file in listed.files), default="")
+    had = {entry.tenant for entry in before.files if entry.day >= oldest}
+    return sorted(had - {file.tenant for file in listed.files})
 
 
 def _entry(file: TableFile) -> SyncManifestEntry:

@@ -180,6 +180,25 @@ async def test_a_copy_is_not_replaced_with_different_or_less_complete_data(node,
         await sync(node, tmp_path)
 
 
+async def test_the_files_of_a_tenant_that_has_moved_are_deleted_only_on_request(node, tmp_path):
+    def without(*tenants):
+        class Partitioned(AnalyticsFiles):
+            async def files(self, **options):
+                found = await super().files(**options)
+                gap = {"since": "", "until": "", "why": "other_partitions", "partition": "eu", "text": ""}
+                return replace(found, files=[f for f in found.files if f.tenant not in tenants], gaps=[gap])
+
+        return Partitioned
+
+    await sync(node, tmp_path, all_tenants=True)
+    renew(node)  # Files that are only replaced are no loss, even though the gap is new.
+    await sync(node, tmp_path, without(), all_tenants=True)
+    with pytest.raises(Stop, match=r"007.*--accept-gaps"):  # The gap is the same as before.
+        await sync(node, tmp_path, without("007"), all_tenants=True)
+    await sync(node, tmp_path, without("007"), all_tenants=True, accepts_gaps=True)
+    assert not any("tenant=007" in path for path in copied(tmp_path))
+
+
 async def test_a_damaged_file_of_the_voter_does_not_get_into_the_copy(node, tmp_path):
     async with Client(node.address) as client:
         [name, *_] = [file.name for file in (await client.analytics.files()).files if file.day > "2012"]
