@@ -139,7 +139,7 @@ GAP_REASONS = {
     "tenant {tenant} (THAIYYAL_TENANT, or the header X-Thaiyyal-Tenant)",
     PARTITION_UNAVAILABLE: "partition {partition} did not respond; try again, or run `thaiyyal-node doctor`",
     OUTSIDE_REGION: "the details of partition {partition} must stay in its regions; send the request to a node there",
-    NOT_SIMULATED: "the load of partition {partition} on the same nodes is not simulated",
+    NOT_SIMULATED: "the load of other partitions on the same nodes is not simulated",
 }
 
 

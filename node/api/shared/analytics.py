@@ -85,11 +85,13 @@ def merge_freshness(parts: Iterable[Freshness], missing: Iterable[str] = ()) -> 
     return replace(first, complete_until=until, gaps=tuple(dict.fromkeys(gaps)))
 
 
-def with_other_partitions(call: Call, freshness: Freshness, why: str = OTHER_PARTITIONS) -> Freshness:
+def with_other_partitions(call: Call, freshness: Freshness) -> Freshness:
     """Add a gap for each other partition that has tenants, to a result that covers only the call's partition."""
     tenants = {DEFAULT_PARTITION: DEFAULT_TENANT}
     for tenant, placement in call.node.partitions.directory.tenants.items():
         tenants.setdefault(placement.partition, tenant)
     tenants.pop(call.node.partition.name, None)
-    gaps = [DataGap(0.0, freshness.complete_until, why, *each) for each in sorted(tenants.items())]
+    gaps = [
+        DataGap(0.0, freshness.complete_until, OTHER_PARTITIONS, *each) for each in sorted(tenants.items())
+    ]
     return replace(freshness, gaps=(*freshness.gaps, *gaps))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from node.analytics_query import NOT_SIMULATED, AnalyticsResult, TenantScope
+from node.analytics_query import NOT_SIMULATED, AnalyticsResult, DataGap, TenantScope
 from node.api.call import Call
-from node.api.shared.analytics import AnalyticsQueryService, query_analytics, with_other_partitions
+from node.api.shared.analytics import AnalyticsQueryService, query_analytics
 from node.caller import acting_as
 from node.features.optimizer.simulation.analytics_queries import (
     ReadBackgroundWork,
@@ -57,5 +57,8 @@ async def run_simulation(
     )
     response = await query_analytics(call, query)
     gaps = response.freshness.gaps or background.freshness.gaps  # Different voters may have responded.
-    freshness = with_other_partitions(call, replace(response.freshness, gaps=gaps), NOT_SIMULATED)
-    return AnalyticsResult(response.value, freshness)
+    own, placements = call.node.partition, call.node.partitions.directory.tenants.values()
+    if own.number or any(each.partition != own.name for each in placements):
+        # The caller may have a role in only one tenant, and must then not learn the names of other partitions.
+        gaps += (DataGap(0.0, response.freshness.complete_until, NOT_SIMULATED, "*"),)
+    return AnalyticsResult(response.value, replace(response.freshness, gaps=gaps))
