@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
@@ -325,6 +326,12 @@ class _TenantOutput:
     def __init__(self, tenants: tuple[str, ...], *, as_json: bool) -> None:
         if "" in tenants:  # An unset shell variable must not select the caller's own tenant.
             raise click.BadParameter("the name is empty", param_hint="--tenant")
+        for name in tenants:
+            if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", name):
+                rule = "use at most 63 letters, digits, '.', '_' and '-', starting with a letter or digit"
+                raise click.BadParameter(
+                    f"{name!r} is not a valid tenant name: {rule}", param_hint="--tenant"
+                )
         self._tenants: list[str | None] = [*dict.fromkeys(tenants)] or [None]
         self.has_several = len(self._tenants) > 1
         self._as_json = as_json

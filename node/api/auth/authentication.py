@@ -288,7 +288,9 @@ def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) 
             listed = ", ".join(sorted(named)[:10])
             raise Forbidden(f"specify a tenant with the X-Thaiyyal-Tenant header: {listed}")
     elif not TENANT_NAME.fullmatch(tenant):
-        raise Forbidden("the X-Thaiyyal-Tenant header is not a valid tenant name")
+        raise Forbidden(
+            f"{printable(tenant, 80)!r} in the X-Thaiyyal-Tenant header is not a valid tenant name"
+        )
     role, for_all = role_in(roles, tenant)
     if not role:
         raise Forbidden(f"the caller has no role in tenant {tenant}")

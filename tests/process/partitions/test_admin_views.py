@@ -148,3 +148,28 @@ def test_a_query_of_all_tenants_names_the_partitions_that_it_lacks(node):
     assert (gaps("home", True), gaps("shop", True), gaps("home", False)) == (["eu"], ["default"], [])
     warning = run_cli("analytics", "sql", "SELECT 1", "--all-tenants", node=node, timeout_s=120).stderr
     assert {"eu", "shop"} <= set(warning.split())
+
+
+def test_the_parquet_files_and_the_audit_export_name_the_partitions_that_they_lack(node):
+    gaps = node.request("GET", "/v1/analytics/files?all_tenants=1")["gaps"]
+    assert [gap["partition"] for gap in gaps if "partition" in gap] == ["eu"]
+    for query, others in (("", "eu"), ("?partition=eu", None), ("?tenant=shop", None)):
+        with urlopen(f"{node.address}/v1/audit:export{query}") as response:
+            assert response.headers["X-Thaiyyal-Other-Partitions"] == others
+            assert response.read()
+
+
+def test_a_simulation_does_not_reveal_the_names_of_other_partitions(node):
+    def simulate():
+        status, found = request(node, "POST", "/v1/workflows/busy/what-if", {"slots": 2}, tenant="home")
+        return status == 200 and found
+
+    gaps = [gap for gap in eventually(simulate, timeout_s=60)["gaps"] if gap["why"] == "not_simulated"]
+    assert [gap["partition"] for gap in gaps] == ["*"]
+
+
+def test_apply_names_an_invalid_tenant(node, tmp_path):
+    (tmp_path / "busy.json").write_text(json.dumps(BUSY))
+    done = run_cli("apply", str(tmp_path), "--tenant", "bad name", node=node)
+    assert (done.returncode, "'bad name'" in done.stderr) == (2, True)
+    assert "'bad name'" in request(node, "GET", "/v1/workflows", tenant="bad name")[1]["detail"]

@@ -136,6 +136,8 @@ def test_a_partition_that_is_down_is_named_and_later_learns_of_a_lost_role(world
     assert missing(slos) == [("partition_unavailable", "eu")]
     listed = run_cli("queues", "list", node=world.us, timeout_s=120)
     assert "eu;" in listed.stderr.split()
+    [error] = call("POST", "/v1/graphql", {"query": "{ queues { name } }"})["errors"]
+    assert (error["extensions"]["code"], error["message"].split()[-1]) == ("unavailable", "eu")
     world.eu.start()
 
     def has_access():
