@@ -229,18 +229,18 @@ class LocalSegmentManager:
         version = self._version(), self._files.revision
         if self._outdated[0] != version:
             rows, segments = SEGMENT_REMOVALS.of(self._coordinator.state), self._log.segments
-            changed = [segments[number] for number, at in sorted(rows) if at == 1 and number in segments]
-            self._outdated = version, list(filter(self._files.outdated_files, changed))
+            changed = [segments[n] for n in sorted(n for n, at in rows if at == 1) if n in segments]
+            self._outdated = version, self._files.outdated(changed) if changed else []
         return self._outdated[1]
 
     async def _replace_outdated(self) -> None:
         """Store the newest version of segments, and only then delete their older versions."""
         files, end_at = self._files, self._coordinator.clock.monotonic() + _COPY_S
         for segment in filter(files.has, self._outdated_segments()):
-            if files.stored_version(segment) != files.versions_of(segment)[-1]:
+            if files.stored_version(segment) != files.newest_version(segment):
                 with contextlib.suppress(SegmentLost):  # It is damaged, so `_copy` takes over.
                     await self._log.finalized.use(segment, self._store_copy)
-            is_current = files.stored_version(segment) == files.versions_of(segment)[-1]
+            is_current = files.stored_version(segment) == files.newest_version(segment)
             if is_current and not self._coordinator.stores.is_being_copied:  # A backup may be reading them.
                 await files.remove_files(files.outdated_files(segment))
                 log.info(

@@ -7,6 +7,7 @@ import contextlib
 import os
 import re
 import secrets
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,6 +47,7 @@ class SegmentFiles:
         """A number that rises whenever a file is stored or deleted."""
         self.versions_of: Callable[[AuditSegment], list[AuditSegment]] = lambda segment: [segment]
         """Returns a segment, followed by its later versions."""
+        self.newest_version: Callable[[AuditSegment], AuditSegment] = lambda segment: segment
         self.damaged: set[str] = set()
         """The names of segments whose files were found to be damaged."""
         with contextlib.suppress(FileNotFoundError):
@@ -71,10 +73,25 @@ class SegmentFiles:
 
     def stored_version(self, segment: AuditSegment) -> AuditSegment | None:
         """Return the newest version of the segment that is here, unless it is known to be damaged."""
-        for each in () if segment.name in self.damaged else reversed(self.versions_of(segment)):
-            if each.file(RECORDS) in self._sizes and each.file(INDEX) in self._sizes:
-                return each
-        return None
+        if segment.name in self.damaged:
+            return None
+        if self._has_files(newest := self.newest_version(segment)):
+            return newest
+        return next(filter(self._has_files, reversed(self.versions_of(segment))), None)
+
+    def _has_files(self, version: AuditSegment) -> bool:
+        return version.file(RECORDS) in self._sizes and version.file(INDEX) in self._sizes
+
+    def outdated(self, segments: Iterable[AuditSegment]) -> list[AuditSegment]:
+        """Return the segments that have `outdated_files`. Those with only their newest version cost little."""
+        counts = Counter(file.partition(".")[0] for file in self._sizes if not file.endswith(STAMP))
+        return [
+            each
+            for each in segments
+            if (count := counts[each.name])
+            and (count != 2 or not self._has_files(self.newest_version(each)))
+            and self.outdated_files(each)
+        ]
 
     def outdated_files(self, segment: AuditSegment) -> list[str]:
         """Return the segment's files that do not belong to its newest version."""

@@ -14,7 +14,7 @@ from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.finalized_segments import FinalizedSegments
 from node.features.audit.storage.index import BLOCK_RECORDS
 from node.features.audit.storage.record_filter import AuditRecordFilter
-from node.features.audit.storage.removals import versions_of
+from node.features.audit.storage.removals import newest_version, versions_of
 from node.features.audit.storage.search import AuditSearch, AuditSearchPage
 from node.features.audit.storage.segment_copy import SegmentCopy
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, AuditSegments
@@ -47,6 +47,7 @@ class AuditLog:
         self._coordinator = coordinator
         self.files = SegmentFiles(coordinator.directory)
         self.files.versions_of = lambda segment: versions_of(coordinator.state, segment)
+        self.files.newest_version = lambda segment: newest_version(coordinator.state, segment)
         self.finalized = FinalizedSegments(self.files)
         self._verified: dict[int, bytes] = {}  # Positions that are known to chain to the head.
 

@@ -62,9 +62,20 @@ def versions_of(state: State, segment: AuditSegment) -> list[AuditSegment]:
     """Return the segment, followed by its later versions."""
     rows, versions = SEGMENT_REMOVALS.of(state), [segment]
     while (row := rows.get((segment.number, len(versions)))) is not None:
-        fields = astuple(replace(segment, digest=row.digest))
-        versions.append(SegmentVersion(*(*fields, row.tenant, row.up_to)))
+        versions.append(_version(segment, row))
     return versions
+
+
+def newest_version(state: State, segment: AuditSegment) -> AuditSegment:
+    """Return the last of `versions_of`, without building the others."""
+    rows, count = SEGMENT_REMOVALS.of(state), 0
+    while (segment.number, count + 1) in rows:
+        count += 1
+    return _version(segment, rows[segment.number, count]) if count else segment
+
+
+def _version(segment: AuditSegment, row: SegmentRemoval) -> SegmentVersion:
+    return SegmentVersion(*(*astuple(replace(segment, digest=row.digest)), row.tenant, row.up_to))
 
 
 def pending_removals(state: State) -> dict[str, TenantRemoval]:
