@@ -62,12 +62,17 @@ def counted(node, tenant="shop"):
     return response["rows"][0] if status == 200 else response
 
 
-def audit_records(node):
+def audit_records(node, query="tenant=shop&limit=4"):
     records, cursor = [], ""
     while cursor is not None:
-        page = call(node, "GET", f"/v1/audit?tenant=shop&limit=4{cursor and '&cursor=' + cursor}")
+        page = call(node, "GET", f"/v1/audit?{query}{cursor and '&cursor=' + cursor}")
         records, cursor = records + page["records"], page["cursor"]
     return records
+
+
+def listed_with_all_tenants(node, partition, records):
+    """Return the given records as often as the unfiltered list of a partition has them."""
+    return [each for each in audit_records(node, f"partition={partition}&limit=20") if each in records]
 
 
 def reported_actions(node):
@@ -195,6 +200,8 @@ def test_audit_records_keep_their_text_and_are_searchable(story):
     assert "receiveAuditRecords" in [record["action"] for record in records]
     found = call(story.node, "GET", f"/v1/audit?tenant=shop&action=startExecution&target={story.large}")
     assert [record["target"] for record in found["records"]] == [story.large]
+    assert listed_with_all_tenants(story.node, "eu", story.records) == story.records
+    assert listed_with_all_tenants(story.node, "default", story.records) == []
 
 
 def test_a_voter_that_was_down_gets_the_tenant_and_no_disk_of_the_source_keeps_it(story):
@@ -243,6 +250,7 @@ def test_a_tenant_that_returns_has_nothing_twice_and_its_stream_has_no_gap(story
     found = audit_records(node)
     assert found[-len(records) :] == records
     assert len({record["salt"] for record in found}) == len(found)
+    assert listed_with_all_tenants(node, "default", found) == found
     assert log_texts(node, story.failed)[0] == [MARKER, MARKER]
     for each in story.cluster.nodes.values():
         expected = [EXPIRED + 6, EXPIRED + 6, story.cases]

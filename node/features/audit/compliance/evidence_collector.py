@@ -37,7 +37,6 @@ from node.features.audit.compliance.processing_record import ProcessingRecordBui
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
 from node.features.audit.moves.reader import MovedRecords
-from node.features.audit.moves.state import AUDIT_BLOCKS
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
@@ -118,15 +117,8 @@ class EvidenceCollector:
         ]
         # A tenant's records from other partitions come first. They include those of an earlier stay in this one.
         # A report on all tenants merges them with its own records by time, and omits those that have moved away.
-        blocks = sorted(AUDIT_BLOCKS.of(leader.state).items())
-        arrived = {key[:2] for key, block in blocks if block.is_final and leader.serves(key[0])}
-        self._blocks = [
-            (key[0], block)
-            for key, block in blocks
-            if (key[0] == tenant if tenant else key[:2] in arrived)
-            and block.count
-            and block.since < period.until
-        ]
+        blocks = leader.singleton(MovedRecords).blocks_of(tenant or None)
+        self._blocks = [(name, block) for name, block in blocks if block.since < period.until]
         removals = {} if tenant else TENANT_REMOVALS.of(leader.state)
         self._moved_up_to = {name: row.up_to for name, row in removals.items()}
         self._has_moved_records = bool(self._blocks)

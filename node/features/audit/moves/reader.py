@@ -13,12 +13,13 @@ from node.errors import Unavailable
 from node.features.audit.moves.state import AUDIT_BLOCKS, AuditBlock
 from node.features.audit.storage.reader import AuditLog, AuditSearchPage
 from node.features.audit.storage.record_filter import AuditRecordFilter
+from node.features.audit.storage.removals import TENANT_REMOVALS
 from node.features.audit.storage.search import PAGE_S
 
 BLOCK_BYTES_MAX: Final = 64 * 1024 * 1024
 """The limit on a block's uncompressed size. A typical one has 1 MB."""
 _MOVED_CURSORS: Final = range(1 << 52, 1 << 53)
-"""The cursors into a tenant's blocks. The position in this range is the number of newer records to skip."""
+"""The cursors into the blocks. The position in this range is the number of newer records to skip."""
 _SLICE: Final = 512  # Records decoded per event loop iteration.
 
 
@@ -51,29 +52,53 @@ class MovedRecords:
                     return block.last
         return 0
 
+    def blocks_of(self, tenant: str | None) -> list[tuple[str, AuditBlock]]:
+        """Return the blocks of a tenant, or of all tenants that have arrived, by tenant and oldest first."""
+        blocks = sorted(AUDIT_BLOCKS.of(self._coordinator.state).items())
+        arrived = {key[:2] for key, block in blocks if block.is_final and self._coordinator.serves(key[0])}
+        return [
+            (key[0], block)
+            for key, block in blocks
+            if block.count and (key[:2] in arrived if tenant is None else key[0] == tenant)
+        ]
+
     async def newest(self, criteria: AuditRecordFilter, *, below: int, limit: int) -> AuditSearchPage:
-        """Search like `AuditLog.newest`, and continue a search for one tenant in its blocks."""
-        state, log, tenant = self._coordinator.state, self._coordinator.singleton(AuditLog), criteria.tenant
-        if tenant is None or not any(block.count for block in AUDIT_BLOCKS.of(state).of_tenant(tenant)):
-            return await log.newest(criteria, below=below, limit=limit)
-        found: list[bytes] = []
+        """Search like `AuditLog.newest`, and continue the search in the blocks."""
+        log, tenant = self._coordinator.singleton(AuditLog), criteria.tenant
+        blocks, found = self.blocks_of(tenant), list[bytes]()
         if below not in _MOVED_CURSORS:
             # The blocks of a tenant that has returned include this chain's older records, in the right order.
-            after = await self.copied_up_to(tenant)
+            after = await self.copied_up_to(tenant) if tenant is not None and blocks else 0
             found, cursor = await log.newest(criteria, below=below, limit=limit, after=after)
-            if cursor is not None:
+            if tenant is None and TENANT_REMOVALS.of(self._coordinator.state):
+                found = [text for text in found if not self._awaits_removal(text)]
+            if cursor is not None or not blocks:
                 return AuditSearchPage(found, cursor)
             below = _MOVED_CURSORS.start
-        skipped = await self._search(tenant, criteria, below - _MOVED_CURSORS.start, found, limit)
+        skipped = await self._search(blocks, criteria, below - _MOVED_CURSORS.start, found, limit)
         return AuditSearchPage(found, None if skipped is None else _MOVED_CURSORS.start + skipped)
 
+    def _awaits_removal(self, text: bytes) -> bool:
+        """Return whether a record of this chain is also in a block, where a search would find it again."""
+        record, segments = record_of(text), self._coordinator.singleton(AuditLog).segments
+        removal = TENANT_REMOVALS.of(self._coordinator.state).get(record.tenant)
+        if removal is None or record.number > removal.up_to:
+            return False
+        segment = segments.find_by_record(record.number)
+        return segment is None or not segment.lost_at  # The blocks may lack the records of a lost segment.
+
     async def _search(
-        self, tenant: str, criteria: AuditRecordFilter, skipped: int, found: list[bytes], limit: int
+        self,
+        blocks: list[tuple[str, AuditBlock]],
+        criteria: AuditRecordFilter,
+        skipped: int,
+        found: list[bytes],
+        limit: int,
     ) -> int | None:
         """Add matches to `found`, and return the number of records to skip for the next page, or None at the end."""
         clock, needles, position = self._coordinator.clock, criteria.needles(), 0
         end_at = clock.monotonic() + PAGE_S
-        for block in reversed(AUDIT_BLOCKS.of(self._coordinator.state).of_tenant(tenant)):
+        for tenant, block in reversed(blocks):
             first, position = max(skipped, position), position + block.count
             if position <= first or not criteria.overlaps(block.since, block.until):
                 continue
