@@ -28,6 +28,7 @@ DEPENDENTS = {
     "editor": ["templates"],
     "executions": ["dead_letters"],
     "importers": ["templates"],
+    "partitions": ["backup"],
     "workflows": ["optimizer"],
 }
 CHANGED = ("cli", "node", "node/features")
