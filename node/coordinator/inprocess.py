@@ -66,7 +66,7 @@ class InProcessEngine:
     def __init__(
         self,
         schema: Schema,
-        compiled: CompiledDefinition,
+        compiled: CompiledDefinition | None,
         run_task: RunTask,
         clock: Clock,
         *,
@@ -74,7 +74,7 @@ class InProcessEngine:
         rule: TransitionFactory = BatchTransition,
         world: SimulatedWorld | None = None,
     ) -> None:
-        """Create the engine. Drive it with `follow` if there is a `world`, and with `run` otherwise."""
+        """Create the engine. Drive it with `follow` if there is a `world`. Otherwise, `run` starts `compiled`."""
         self._compiled = compiled
         self._run_task = run_task
         self._clock = clock
@@ -117,6 +117,7 @@ class InProcessEngine:
         If the execution restarts, its last successor is returned.
         """
         compiled = self._compiled
+        assert compiled is not None
         start = c.Start(
             execution_id,
             compiled.plan,

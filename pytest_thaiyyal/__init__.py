@@ -1,0 +1,40 @@
+"""The pytest plugin, whose `workflows` fixture runs workflows in the test's process. Start with fixture.py.
+
+    fixture.py    the public API: `Workflows` and `ExecutionHandle`
+    world.py      virtual time, timers and task reports around the coordinator's state machine
+    catalog.py    finds and compiles workflows
+    steps.py      runs tasks, and calls the real steps or their mocks
+    mocks.py      mocks, and the record of calls
+    waits.py      describes the waits of an execution
+
+pytest loads this module in every test run, so it imports the others only when a test uses the fixture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from pytest_thaiyyal.fixture import Call, ExecutionHandle, HttpResponse, Workflows
+
+__all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
+
+
+def __getattr__(name: str) -> Any:
+    if name in __all__:
+        return getattr(import_module("pytest_thaiyyal.fixture"), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+@pytest.fixture
+def workflows(request: pytest.FixtureRequest) -> Iterator[Workflows]:
+    """Run Thaiyyal workflows in this process, with virtual time and mocks."""
+    from pytest_thaiyyal.fixture import Workflows
+
+    fixture = Workflows(request.path.parent)
+    yield fixture
+    fixture.close()

@@ -1,0 +1,132 @@
+"""Finds and compiles the workflows of a test. All custom steps belong to packages, as after a deployment."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import msgspec
+
+from cli.common.files import read_workflow_file
+from cli.project.layout import find_project
+from cli.workflows.folder_files import read_folder
+from node.coordinator.compiler import language_compiler
+from node.coordinator.definition_cache import CompiledDefinition
+from node.errors import RequestInvalid, TooLarge
+from node.features.integrations.sources import bundled
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.pins import custom_step_types_in
+from pytest_thaiyyal.mocks import fail
+from thaiyyal import step_types
+from thaiyyal.contract.introspection import describe_step
+
+MOCKED_CHILD: Final = "pytest.child"
+"""The type of the only step of a mocked child workflow. Its arguments are the child's inputs."""
+_ANY_STEP: Final = {"schema": {"type": "object"}, "inputs": "first"}
+"""The description of a step whose code is not available. It counts as a write."""
+
+
+class Catalog:
+    """The workflows that a test can run by ID: those that it has added, and those of the enclosing project."""
+
+    def __init__(self, folder: Path) -> None:
+        self._added: dict[str, Mapping[str, Any]] = {}
+        self._project = find_project(folder)
+        if self._project is not None:
+            sys.path.insert(0, str(self._project.root))
+            try:
+                for path in self._project.step_modules():
+                    import_module(f"steps.{path.stem}")
+            finally:
+                sys.path.remove(str(self._project.root))
+
+    def add(self, workflow: object) -> str:
+        """Return the ID of a workflow. A file or a definition is remembered under that ID."""
+        __tracebackhide__ = True
+        default_id = "unnamed"
+        if isinstance(workflow, Path) or (
+            isinstance(workflow, str) and workflow.endswith((".json", ".yaml", ".yml"))
+        ):
+            path = Path(workflow)
+            if self._project is not None and not path.exists():
+                path = self._project.root / path
+            try:
+                workflow, default_id = read_workflow_file(str(path)).value, path.stem
+            except click.ClickException as error:
+                fail(error.message)
+        if isinstance(workflow, Mapping):
+            workflow_id = str(workflow.get("workflow_id") or default_id)
+            self._added[workflow_id] = workflow
+            return workflow_id
+        if not isinstance(workflow, str):
+            fail(
+                f"{workflow!r} is not a workflow; pass a @workflow function, a file, a definition or a workflow ID"
+            )
+        return workflow
+
+    def definition(self, workflow_id: str) -> Mapping[str, Any]:
+        """Return the definition of a workflow, or fail the test."""
+        __tracebackhide__ = True
+        if workflow_id in self._added:
+            return self._added[workflow_id]
+        problems: list[str] = []
+        if self._project is not None:
+            folder = read_folder(self._project.workflows, {})
+            if workflow_id in folder.files:
+                return self._added.setdefault(workflow_id, folder.files[workflow_id].source.value)
+            problems = folder.problems
+        text = (
+            f"there is no workflow {workflow_id!r}. Import its function, or call workflows.add() with its file. "
+            f"To mock a child workflow, call workflows.mock({workflow_id!r}, RESULT)"
+        )
+        fail("\n".join([text, *problems]))
+
+
+def mocked_child_definition() -> dict[str, Any]:
+    """Return a workflow that calls the mock of the child workflow under whose ID it is registered."""
+    data = {"step": MOCKED_CHILD, "args": "{{ inputs }}"}
+    return {"language": 2, "nodes": [{"id": "mock", "type": "task", "data": data}]}
+
+
+def compile_workflow(
+    workflow_id: str, definition: Mapping[str, Any], mocked: Collection[str]
+) -> CompiledDefinition:
+    """Compile a definition, or fail the test. A step type that is not installed must be `mocked`, by type or ID."""
+    __tracebackhide__ = True
+    tree = {key: value for key, value in definition.items() if key != "packages"}
+    steps: dict[str, Any] = {}
+    packages: dict[str, PackageDescription] = {}
+    missing = []
+    nodes = tree["nodes"] if isinstance(tree.get("nodes"), list) else []
+    mocked_nodes = [each for each in nodes if isinstance(each, dict) and str(each.get("id")) in mocked]
+    mocked = {*mocked, MOCKED_CHILD, *custom_step_types_in({"nodes": mocked_nodes})}
+    for name in sorted(custom_step_types_in(tree)):
+        if integration := bundled.for_step_type(name):
+            packages[integration.pin] = integration.description
+        elif name in step_types.registered():
+            steps[name] = describe_step(step_types.registered()[name])
+        elif name in mocked:
+            steps[name] = _ANY_STEP
+        else:
+            missing.append(
+                f"Import the module that declares {name}, or call workflows.mock({name!r}, RESULT)."
+            )
+    own = msgspec.convert({"name": "tested", "version": "0", "steps": steps}, PackageDescription)
+    try:
+        compiled = language_compiler()(json.dumps(tree).encode(), {own.pin: own, **packages})
+    except (RequestInvalid, TooLarge) as error:
+        fail("\n".join([f"workflow {workflow_id} is invalid: {problems_text(error)}", *missing]))
+    control = msgspec.structs.replace(compiled.control, packages=())  # No node has to install them.
+    return replace(compiled, control=control, control_bytes=msgspec.msgpack.encode(control))
+
+
+def problems_text(error: RequestInvalid | TooLarge) -> str:
+    """Return an error's message, followed by the problems that the message does not mention."""
+    problems = [each for each in getattr(error, "problems", ()) if each.message not in error.message]
+    return "\n".join([error.message, *(f"  {each.path}: {each.message}" for each in problems)])

@@ -1,0 +1,74 @@
+"""Mocks for steps and child workflows, and the record of a call."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, NoReturn
+
+import pytest
+
+
+def fail(message: str) -> NoReturn:
+    """Fail the test. Neither a retry policy nor a workflow's `except` clause can catch this failure."""
+    __tracebackhide__ = True
+    raise pytest.fail.Exception(message) from None
+
+
+@dataclass
+class Call:
+    """One attempt of a step, or one start of a child workflow. `name` is the step type or the workflow ID."""
+
+    name: str
+    arguments: dict[str, Any]
+    time: datetime = field(repr=False)
+    step_id: str = field(repr=False)
+    execution_id: str = field(repr=False)
+
+
+@dataclass(frozen=True)
+class HttpResponse:
+    """The response of a mocked `http` step. A `body` that is neither text nor bytes is sent as JSON."""
+
+    status: int = 200
+    body: Any = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass
+class Mock:
+    """The remaining outcomes of a mocked step. The last one repeats."""
+
+    outcomes: list[Any]
+    delay_s: float
+
+    def respond(self, call: Call, ctx: Any) -> Any:
+        """Return or raise the next outcome. The result of an `async def` function is returned without awaiting it."""
+        outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]
+        if isinstance(outcome, type) and issubclass(outcome, BaseException):
+            raise outcome(f"raised by the mock of {call.name}")
+        if isinstance(outcome, BaseException):
+            raise outcome.with_traceback(None)
+        if not callable(outcome):
+            return outcome
+        try:
+            signature = inspect.signature(outcome)
+        except (
+            TypeError,
+            ValueError,
+        ):  # Built-in types have none, and neither has `AsyncMock` in Python 3.11.
+            return outcome(**call.arguments)
+        takes_all = any(each.kind is each.VAR_KEYWORD for each in signature.parameters.values())
+        given = {
+            name: each for name, each in call.arguments.items() if takes_all or name in signature.parameters
+        }
+        if "ctx" in signature.parameters:
+            given["ctx"] = ctx
+        try:
+            signature.bind(**given)
+        except TypeError as error:
+            names = ", ".join(call.arguments) or "none"
+            fail(f"the mock of {call.name} does not fit the call: {error}. The call's arguments are: {names}")
+        return outcome(**given)

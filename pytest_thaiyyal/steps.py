@@ -1,0 +1,331 @@
+"""Runs tasks with the real executor. Its services call the user's steps or their mocks, and have no network."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from copy import deepcopy
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import cache, wraps
+from typing import Any, Final, NoReturn, TypeVar
+
+import msgspec
+import pytest
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.features.integrations.sources import bundled
+from node.language import codec
+from node.language.errors import StepFailed
+from node.language.messages import SegmentResult, Task, try_number_of
+from node.language.mocks.sample_steps import sample_link
+from node.language.plan import Plan
+from node.language.runtime.executor import run_segment
+from node.language.steps import base
+from node.language.v2.expressions.scope import SampleSecrets
+from node.language.v2.steps.http_response_bodies import body_value
+from node.language.values import Value
+from node.worker.python_steps.user_steps import from_result, to_plain
+from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
+from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
+from pytest_thaiyyal.world import World, complete
+from thaiyyal import step_types
+from thaiyyal.api.workflows.names import split_name
+from thaiyyal.contract.invocation import call_step
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
+from thaiyyal.host.channel import format_package_traceback, pack_body, pack_failure
+from thaiyyal.host.wire import Failure
+from thaiyyal.testing import Context
+
+T = TypeVar("T")
+_MOCKABLE: Final = ("http", "sub_workflow")
+_SETTINGS: Final = base.Settings(allow_http=True, allow_localhost=True, allow_private_ips=True)
+
+
+class TaskRunner:
+    """Runs the tasks of one test, and holds its mocks and calls."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self.catalog = catalog
+        self.world = World(self._run)
+        self.mocks: dict[str, Mock] = {}
+        self.calls: list[Call] = []
+        self.secrets: dict[str, Any] = {}
+        self.heartbeats: dict[str, list[Any]] = {}  # By idempotency key, which the attempts of a step share.
+        self.child_mocks: dict[str, Mock] = {}  # By workflow ID: the mock of the child that was started last.
+        self.plans: dict[bytes, Plan] = {}
+        self._loop: asyncio.Runner | None = None
+
+    def register(self, workflow_id: str, definition: Mapping[str, Any]) -> CompiledDefinition:
+        """Compile a workflow, and make it the live version."""
+        __tracebackhide__ = True
+        compiled = compile_workflow(workflow_id, definition, self.mocks)
+        assert compiled.full_plan is not None
+        plan = self.plans[compiled.plan] = compiled.full_plan()
+        for step in plan.steps:
+            if (
+                step.id in self.mocks
+                and step.type not in _MOCKABLE
+                and not plan.definition.package_of(step.step)
+            ):
+                fail(
+                    f"step {step.id} is a built-in `{step.type}` step, which always runs. You can mock custom steps, "
+                    "integration steps, `http` steps and child workflows"
+                )
+        self.world.register(workflow_id, compiled)
+        return compiled
+
+    def wait_for(self, awaitable: Awaitable[T], timeout_s: float | None) -> T:
+        """Run a step's coroutine in real time, on an event loop that all steps of the test share."""
+
+        async def limited() -> T:
+            try:
+                async with asyncio.timeout(timeout_s) as limit:
+                    return await awaitable
+            except TimeoutError:
+                if not limit.expired():
+                    raise
+                raise step_types.StepFailed(
+                    f"the step did not end within {timeout_s:g} s", code="timeout"
+                ) from None
+
+        loop = self._loop = self._loop or asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        return _outside_event_loop(lambda: loop.run(limited()))
+
+    def close(self) -> None:
+        if self._loop is not None:
+            _outside_event_loop(self._loop.close)
+
+    def _run(self, task: Task) -> tuple[SegmentResult, float]:
+        run = _TaskRun(self, self.plans[task.plan_hash], task)
+        return run.result(), run.delay_s
+
+
+class _TaskRun:
+    """The services of one task. `delay_s` is the virtual time that its mocks take."""
+
+    def __init__(self, runner: TaskRunner, plan: Plan, task: Task) -> None:
+        self.delay_s = 0.0
+        self._runner, self._plan, self._task = runner, plan, task
+        self._workflow_id = runner.world.executions[task.execution_id].workflow_id
+        self._now = datetime.fromtimestamp(runner.world.now, UTC)
+
+    def result(self) -> SegmentResult:
+        services = base.Services(
+            settings=_SETTINGS,
+            now=lambda: self._now,
+            http=self._send,
+            secrets=self._template_secrets(),
+            ask_client=self._connection,
+            link=sample_link,
+            call_package=self._call_step,
+        )
+        result = complete(run_segment(self._plan, self._task, services))
+        wait = result.wait
+        if wait is None or wait.kind != "child":
+            return result
+        request = codec.decode(wait.data or b"")
+        workflow_id, _ = split_name(request["workflow_id"], None)
+        self._prepare_child(workflow_id, self._plan.steps[wait.step].id, to_plain(request["inputs"]))
+        # A test has one version of each workflow, which stands for every version and label.
+        data = codec.encode({**request, "workflow_id": workflow_id, "version": None})
+        return msgspec.structs.replace(result, wait=msgspec.structs.replace(wait, data=data))
+
+    def _prepare_child(self, workflow_id: str, step_id: str, inputs: dict[str, Any]) -> None:
+        runner = self._runner
+        self._record(workflow_id, step_id, inputs)
+        if mock := self._mock(step_id, workflow_id):
+            runner.child_mocks[workflow_id] = mock
+        runner.register(
+            workflow_id, mocked_child_definition() if mock else runner.catalog.definition(workflow_id)
+        )
+
+    async def _call_step(self, step: base.Step, inputs: Sequence[Value]) -> Value:
+        """Implement `Services.call_package`."""
+        given, data = unpack(pack([to_plain(list(inputs)), to_plain(dict(step.data or {}))]))
+        ctx, name = self._context(step.id, given, data), step.type
+        if name == MOCKED_CHILD:
+            call = Call(self._workflow_id, data, self._now, step.id, self._task.execution_id)
+            return self._value(name, self._respond(self._runner.child_mocks[self._workflow_id], call, ctx))
+        parameters = self._plan.definition.step_types[name].parameters
+        assert parameters is not None
+        own = (
+            None
+            if parameters.connection or bundled.for_step_type(name)
+            else step_types.registered().get(name)
+        )
+        if own is not None:
+            reader = replace(own, function=_argument_reader(own.function))
+            arguments = self._invoke(lambda: call_step(reader, given, deepcopy(data), None, ctx))
+        elif given and parameters.input_field:
+            arguments = {
+                **data,
+                parameters.input_field: given if parameters.input_field == "inputs" else given[0],
+            }
+        else:
+            arguments = data
+        call = self._record(name, step.id, arguments)
+        if mock := self._mock(step.id, name):
+            return self._value(name, self._respond(mock, call, ctx))
+        if own is None:
+            self._fail_unmocked(call, f"runs the integration step {name}")
+        return self._value(name, self._invoke(lambda: call_step(own, given, data, None, ctx)))
+
+    async def _send(self, request: base.HttpRequest) -> base.HttpResponse:
+        """Implement `Services.http`."""
+        steps = [self._plan.steps[index] for index in self._plan.segments[self._task.segment].steps]
+        step_id = next(step.id for step in reversed(steps) if step.type == "http")
+        arguments = {"method": request.method, "url": request.url, "headers": dict(request.headers)}
+        call = self._record("http", step_id, {**arguments, "body": _request_body(request)})
+        mock = self._mock(step_id, "http")
+        if mock is None:
+            self._fail_unmocked(call, f"sends {request.method} {request.url}")
+        try:
+            outcome = self._respond(mock, call, self._context(step_id, [], call.arguments))
+        except StepFailed as error:
+            if error.type in (
+                "StepFailed",
+                "ConnectionFailed",
+            ):  # The mock raised `StepFailed` with its own code.
+                raise
+            raise base.HttpFailed(
+                error.text, code="timeout" if error.type == "TimeoutError" else ""
+            ) from None
+        return _http_response(
+            request, outcome if isinstance(outcome, HttpResponse) else HttpResponse(200, outcome)
+        )
+
+    async def _connection(self, step_id: str, name: str) -> base.NamedClient:
+        return base.NamedClient(f"https://{name}.invalid")
+
+    def _template_secrets(self) -> Mapping[str, Any]:
+        given = self._runner.secrets
+        if not given:
+            return SampleSecrets()
+        names = {name for step in self._plan.definition.steps for name in getattr(step.data, "secrets", ())}
+        return {name: from_result(SampleSecrets(given)[name], f"secret {name}") for name in names}
+
+    def _context(self, step_id: str, inputs: list[Any], data: dict[str, Any]) -> Context:
+        task = self._task
+        heartbeats = self._runner.heartbeats.setdefault(task.idempotency_key, [])
+        return _StepContext(
+            execution_id=task.execution_id,
+            step_id=step_id,
+            attempt=try_number_of(task.attempt),
+            idempotency_key=task.idempotency_key,
+            inputs=inputs,
+            data=data,
+            heartbeat_details=heartbeats[-1] if heartbeats else None,
+            heartbeats=heartbeats,
+            secrets=SampleSecrets(self._runner.secrets),
+        )
+
+    def _record(self, name: str, step_id: str, arguments: dict[str, Any]) -> Call:
+        self._runner.calls.append(Call(name, arguments, self._now, step_id, self._task.execution_id))
+        return self._runner.calls[-1]
+
+    def _mock(self, step_id: str, name: str) -> Mock | None:
+        return self._runner.mocks.get(step_id) or self._runner.mocks.get(name)
+
+    def _fail_unmocked(self, call: Call, action: str) -> NoReturn:
+        fail(
+            f"step {call.step_id} of workflow {self._workflow_id} {action}, and has no mock. Nothing was sent. "
+            f"Call workflows.mock({call.name!r}, RESULT) before the workflow reaches the step"
+        )
+
+    def _respond(self, mock: Mock, call: Call, ctx: Context) -> Any:
+        self.delay_s += mock.delay_s
+        return self._invoke(lambda: mock.respond(call, ctx), is_mock=True)
+
+    def _invoke(self, function: Callable[[], Any], *, is_mock: bool = False) -> Any:
+        """Call the user's code, and convert its exception as a package host does."""
+        try:
+            result = function()
+            return (
+                self._runner.wait_for(result, self._task.deadline_s)
+                if inspect.isawaitable(result)
+                else result
+            )
+        except (Exception, SystemExit) as error:
+            if is_mock and isinstance(error, AssertionError):
+                raise pytest.fail.Exception(f"an assertion failed in a mock: {error}") from error
+            if not isinstance(error, step_types.StepFailed):
+                print(format_package_traceback(error), file=sys.stderr)
+            found = msgspec.convert(unpack(pack_failure(error)), Failure)
+        raise StepFailed(
+            found.message,
+            code=found.code,
+            retryable=found.retryable,
+            type=found.type,
+            retry_after_s=found.retry_after_s,
+        )
+
+    def _value(self, name: str, result: Any) -> Value:
+        return from_result(self._invoke(lambda: unpack(pack_body(result))), f"step type {name}")
+
+
+class _StepContext(Context):
+    """The `ctx` of a step. It prints log lines, so that pytest shows them with a failure."""
+
+    def log(self, message: str, /, **fields: Any) -> None:
+        print(message, *(f"{name}={value}" for name, value in fields.items()), file=sys.stderr)
+
+    def token(self, audience: str, /) -> str:
+        return "***"
+
+
+@cache
+def _argument_reader(function: Callable[..., Any]) -> Callable[..., dict[str, Any]]:
+    """Return a function with the same signature that returns its arguments by name, with defaults and without `ctx`."""
+    signature = inspect.signature(function)
+
+    @wraps(function)
+    def read(*args: Any, **kwargs: Any) -> dict[str, Any]:
+        bound = signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        found: dict[str, Any] = {}
+        for name, value in bound.arguments.items():
+            found |= (
+                value if signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD else {name: value}
+            )
+        return {name: value for name, value in found.items() if name != "ctx"}
+
+    return read
+
+
+def _outside_event_loop(function: Callable[[], T]) -> T:
+    """Call a function that runs an event loop. In an async test, that needs another thread."""
+    if asyncio._get_running_loop() is None:
+        return function()
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(copy_context().run, function).result()
+
+
+def _request_body(request: base.HttpRequest) -> Any:
+    """Return a request's body as parsed JSON, text, bytes or None."""
+    body = base.HttpResponse(0, request.headers, request.body or b"")
+    try:
+        return to_plain(body_value(body))
+    except ValueError:
+        return request.body
+
+
+def _http_response(request: base.HttpRequest, response: HttpResponse) -> base.HttpResponse:
+    body, content_type = response.body, "application/json"
+    if isinstance(body, str):
+        body, content_type = body.encode(), "text/plain; charset=utf-8"
+    elif isinstance(body, bytes):
+        content_type = getattr(body, "type", None) or "application/octet-stream"
+    else:
+        try:
+            body = b"" if body is None else msgspec.json.encode(unpack(pack(body)))
+        except NotPlain as error:
+            fail(f"the body of a mocked HTTP response cannot contain {error}")
+    headers = {"content-type": content_type} | {
+        name.lower(): str(each) for name, each in response.headers.items()
+    }
+    return base.HttpResponse(response.status, headers, bytes(body), method=request.method, url=request.url)
