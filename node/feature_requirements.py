@@ -38,6 +38,7 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.facts import facts_in
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
+from node.language.v2.steps.code import CODE
 from node.language.v2.steps.lifecycle import is_built_in
 from node.language.v2.steps.tags import SET_TAGS
 
@@ -143,9 +144,9 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for step in (*control.responders, *control.races, *control.restarts)
     ]
     needs += [
-        FeatureRequirement(LEVEL_0_23, places[step.id], f"it has a step of type `{SET_TAGS}`")
+        FeatureRequirement(LEVEL_0_23, places[step.id], f"it has a step of type `{step.type}`")
         for step in definition.steps
-        if is_built_in(step, SET_TAGS, control.level)
+        if is_built_in(step, SET_TAGS, control.level) or is_built_in(step, CODE, control.level)
     ]
     needs += [
         FeatureRequirement(LEVEL_0_23, path, f"it has `{path.rpartition('.')[2]}`")

@@ -7,6 +7,7 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     errors.py       the exceptions of the client
     files.py        files as inputs and results
     step_types.py   the `step_type` decorator, and how a function's parameters are filled
+    workflows/      the `workflow` decorator, and the runtime of workflow functions
     testing.py      helpers that test a step package without a node
     api/            the API calls of each feature, such as `client.audit`
     contract/       connections, triggers and the other interfaces for step packages
@@ -30,6 +31,8 @@ from thaiyyal.contract.fields import Code, Secret
 from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 from thaiyyal.files import File
 from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
+from thaiyyal.workflows.declarations import workflow
+from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 
 if TYPE_CHECKING:
     from thaiyyal.client import (
@@ -47,21 +50,25 @@ if TYPE_CHECKING:
         Unreachable,
         WaitTimeout,
     )
+    from thaiyyal.workflows.context import Decision, WorkflowContext
 
 __all__ = [
     "ApiError",
     "ApprovalOptions",
     "ApprovalRequired",
+    "CallFailed",
     "ChangeRequestNotExecuted",
     "Client",
     "Code",
     "Connection",
     "ConnectionFailed",
+    "Decision",
     "Event",
     "ExecutionFailed",
     "File",
     "GraphQLError",
     "GraphQLResponse",
+    "NondeterminismError",
     "NotRecorded",
     "Progress",
     "Secret",
@@ -73,8 +80,10 @@ __all__ = [
     "TriggerContext",
     "Unreachable",
     "WaitTimeout",
+    "WorkflowContext",
     "step_type",
     "trigger",
+    "workflow",
 ]
 __all__ += _aliases.EXPORTED
 
@@ -83,6 +92,8 @@ sys.meta_path.append(_aliases.AliasImporter())
 
 def __getattr__(name: str) -> Any:
     """Import the client on first use, so that a runner that only loads step types does not import aiohttp."""
+    if name in ("Decision", "WorkflowContext"):
+        return getattr(import_module("thaiyyal.workflows.context"), name)
     if name in __all__:
         from thaiyyal import client
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 from node.language.errors import WorkflowError
 from node.language.policies.policy import NO_POLICY, WorkflowPolicy, code_labels
 from node.language.steps.base import Step, StepParameters, StepType
+from node.language.v2.steps.code import function_type_name, is_code_step
 from node.language.values import Value
 
 
@@ -102,7 +103,9 @@ class Definition:
         return None if found is None or found.parameters is None else (found.name, found.parameters)
 
     def type_of(self, step: Step) -> StepType | None:
-        """Return the step's type. For a `task` step, return the type that it names."""
+        """Return the step's type. For a `task` or `code` step, return the type that it names."""
+        if is_code_step(step, self.level):
+            return self.step_types.get(function_type_name(step.data))
         is_task = self.level == 2 and step.type == "task"
         return self.step_types.get(str((step.data or {}).get("step")) if is_task else step.type)
 

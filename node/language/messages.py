@@ -184,6 +184,19 @@ class Wait(Struct, frozen=True, array_like=True):
     key: NewDataKey | None = None  # The key of the child execution. Since feature level 8.
 
 
+class Turn(Struct, frozen=True, array_like=True):
+    """The commands of a workflow function after it has received new events. Since feature level 20.
+
+    Each command has the number of events that the function had received when it gave the command.
+    """
+
+    calls: list[tuple[str, str, int]] = []  # (step ID, source line, events) for each of `Spawn.items`
+    cancelled: list[tuple[int, int]] = []  # (call number, events)
+    received: int = 0  # The number of events that the function has now received.
+    outcome: str = ""  # completed | failed | cancelled, if the function has ended
+    failed_at: int = 0  # The index of the event that made it fail.
+
+
 class Spawn(Struct, frozen=True, array_like=True):
     """A loop step's request to run its body once for each item."""
 
@@ -200,6 +213,7 @@ class Spawn(Struct, frozen=True, array_like=True):
     is_bare: bool = False  # Items omit `outer`, the enclosing loop's item. Since feature level 3.
     # Each item's policy keys, by expression. Since feature level 20.
     keys: dict[str, list[str]] | None = None
+    turn: Turn | None = None  # Set for a `code` step, whose items are its new calls. Since feature level 20.
 
 
 class AttemptOccupancy(Struct, frozen=True, array_like=True, gc=False):
@@ -414,3 +428,4 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     window: StartWindow | None = None
     on_failure: str = ""  # The workflow that is started when an execution fails.
     is_test_run: bool = False  # A test run never restarts, and its handlers create no dead letters.
+    code_step: int | None = None  # The built-in `code` step, which runs a workflow function.

@@ -39,6 +39,7 @@ from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
+from node.language.v2.steps.code import is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 from node.language.values import Value
@@ -104,6 +105,11 @@ class Plan:
             for segment in self.segments
             if any(self._is_async(index) for index in segment.steps)
         )
+
+    @cached_property
+    def code_step(self) -> int | None:
+        """Return the step that runs a workflow function, or None for a graph workflow."""
+        return next((step.index for step in self.steps if is_code_step(step.step, self.level)), None)
 
     @cached_property
     def has_handlers(self) -> bool:
@@ -173,6 +179,7 @@ class Plan:
             window=self.definition.limits.window,
             on_failure=self.definition.limits.on_failure,
             is_test_run=GIVEN in self.definition.step_types,
+            code_step=self.code_step,
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:
@@ -221,11 +228,14 @@ def _compile_level2(definition: Definition) -> Plan:
         if body.undoes is not None
     }
     steps: list[StepPlan] = []
+    is_code = any(map(is_code_step, definition.steps))
     for index, position in enumerate(layout.order):
         step = definition.steps[position]
         guarded = SHAPES[step.type].guard if step.type in SHAPES else False
         gather: InputsOf = level2.gather_guarded if guarded else level2.gather
-        if index in compensated:
+        if is_code:
+            gather = level2.gather_nothing
+        elif index in compensated:
             is_child = steps[compensated[index]].type == "sub_workflow"
             gather = partial(level2.gather_compensation, is_child=is_child)
         steps.append(

@@ -258,6 +258,17 @@ def items_of(data: bytes) -> list[bytes] | None:
     return [data[at:end] for at, end in _spans(data, size, len(data), children)]
 
 
+def full_size(values: Iterable[bytes | None]) -> int:
+    """Return the total size of encoded values, including the offloaded payloads that they refer to."""
+    size = 0
+    for value in values:
+        if value:
+            size += len(value)
+            if REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
+                size += sum(reference.size for reference in find_references(value))
+    return size
+
+
 def array_of(encoded: list[bytes]) -> bytes:
     """Build a msgpack array from encoded values."""
     count = len(encoded)

@@ -48,6 +48,7 @@ from node.language.steps.base import Services, Settings
 from node.language.v2 import formats
 from node.values.class_keys import DataErased
 from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
+from node.values.references import full_size
 from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
@@ -92,7 +93,7 @@ from node.worker.runtime.attempts import (
 )
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
-from node.worker.runtime.usage import full_size, peak_memory_bytes, task_input_size
+from node.worker.runtime.usage import peak_memory_bytes, task_input_size
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
 from node.worker.shared_page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error

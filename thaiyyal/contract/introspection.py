@@ -10,7 +10,7 @@ import sys
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
-from thaiyyal import step_types
+from thaiyyal import step_types, workflows
 from thaiyyal.contract import connections, triggers
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import Docstring, read_docstring
@@ -32,7 +32,7 @@ _STRING_CHOICES: Final = re.compile(
 
 
 def describe_all() -> Json:
-    """Describe the registered `steps`, `connections` and `triggers` as one package. Raises `StepTypeError`."""
+    """Describe the registered steps, connections, triggers and workflows as one package. Raises `StepTypeError`."""
     found = {
         "steps": {name: describe_step(each) for name, each in step_types.registered().items()},
         "connections": {name: describe_connection(each) for name, each in connections.registered().items()},
@@ -40,6 +40,10 @@ def describe_all() -> Json:
     }
     for name, each in (*found["steps"].items(), *found["triggers"].items()):
         check_for_package(name, each)
+    if declared := workflows.registered():
+        from thaiyyal.workflows.definition import definition_of  # It imports this module.
+
+        found["workflows"] = {name: {"definition": definition_of(each)} for name, each in declared.items()}
     return found
 
 
@@ -47,7 +51,7 @@ def describe_step(declared: UserStepType) -> Json:
     """Describe a step type. This never raises, and falls back to untyped fields if introspection fails."""
     named = [name for name in (declared.input_field, *declared.fields_named) if name]
     try:
-        docstring, fields = _describe_parameters(declared.function, named)
+        docstring, fields = describe_parameters(declared.function, named)
         returned = inspect.signature(declared.function).return_annotation
         result = AnnotationReader(annotation_namespace(declared.function)).schema(returned)
     except (Exception, SystemExit):
@@ -72,7 +76,7 @@ def describe_step(declared: UserStepType) -> Json:
 def describe_trigger(declared: triggers.Trigger) -> Json:
     """Describe a trigger. Its fields are its parameters, except for those that the node fills."""
     parameters = inspect.signature(declared.function).parameters
-    docstring, fields = _describe_parameters(declared.function, parameters.keys() - set(triggers.GIVEN))
+    docstring, fields = describe_parameters(declared.function, parameters.keys() - set(triggers.GIVEN))
     return {
         "does": docstring.summary,
         "connection": fields.get("connection", {}).get("x-connection", ""),
@@ -155,7 +159,8 @@ def _object_schema(fields: Json, required: Collection[str], *, is_open: bool = F
     }
 
 
-def _describe_parameters(called: Any, named: Collection[str]) -> tuple[Docstring, dict[str, Json]]:
+def describe_parameters(called: Any, named: Collection[str]) -> tuple[Docstring, dict[str, Json]]:
+    """Return a function's docstring, and the schemas of the named parameters."""
     function, names = _unwrap(called), annotation_namespace(called)
     docstring = read_docstring(inspect.getdoc(function) or "")
     parameters = inspect.signature(called).parameters.items()

@@ -5,6 +5,7 @@ Plain values are converted to the annotated type of each parameter, such as an e
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import inspect
 import types
@@ -13,7 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from functools import cache
+from functools import cache, partial
 from pathlib import PurePath
 from typing import Any, Final
 from uuid import UUID
@@ -127,17 +128,59 @@ def _convert_fields(converters: Mapping[str, Converter], fields: Mapping[str, An
     return converted
 
 
+def convert_inputs(function: Callable[..., Any], inputs: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the inputs that a workflow function declares, with their annotated types."""
+    names, converters = _inputs_of(function)
+    given = {name: value for name, value in inputs.items() if names is None or name in names}
+    return _convert_fields(converters, copy.deepcopy(given))
+
+
 @cache
-def _converters_of(function: Callable[..., Any]) -> dict[str, Converter]:
+def _inputs_of(function: Callable[..., Any]) -> tuple[frozenset[str] | None, dict[str, Converter]]:
+    _, *parameters = inspect.signature(function).parameters.values()
+    takes_all = any(each.kind is each.VAR_KEYWORD for each in parameters)
+    return None if takes_all else frozenset(each.name for each in parameters), _converters_of(
+        function, _EXACT
+    )
+
+
+@cache
+def converter_of_result(function: Callable[..., Any]) -> Converter | None:
+    """Return the converter to a function's return type, or None if none is needed."""
+    return _converter_for(inspect.signature(function).return_annotation, function, 0, _EXACT)
+
+
+@cache
+def converter_of_type(hint: Any) -> Converter | None:
+    """Return the converter to a type, or None if none is needed."""
+    return _converter_for(hint, hint, 0, _EXACT)
+
+
+def _to_int(value: Any) -> Any:
+    if type(value) is float and not value.is_integer():
+        raise ValueError("must be a whole number")
+    return int(value) if type(value) is float else value
+
+
+_Numbers = tuple[tuple[type, Converter], ...]
+_EXACT: Final[_Numbers] = (
+    (int, _to_int),
+    (float, lambda value: float(value) if type(value) is int else value),
+)
+"""The converters of numbers in a workflow function. A step gets every whole number as an `int`."""
+
+
+@cache
+def _converters_of(function: Callable[..., Any], numbers: _Numbers = ()) -> dict[str, Converter]:
     parameters = inspect.signature(function).parameters.items()
     return {
         name: convert
         for name, each in parameters
-        if (convert := _converter_for(each.annotation, function, 0))
+        if (convert := _converter_for(each.annotation, function, 0, numbers))
     }
 
 
-def _converter_for(hint: Any, owner: Any, depth: int) -> Converter | None:
+def _converter_for(hint: Any, owner: Any, depth: int, numbers: _Numbers = ()) -> Converter | None:
     """Return a function that converts a plain value to this type, or None if none is needed or known."""
     try:
         hint = AnnotationReader(annotation_namespace(owner)).evaluated(hint)
@@ -145,39 +188,63 @@ def _converter_for(hint: Any, owner: Any, depth: int) -> Converter | None:
         return None
     kind, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
     if kind in (typing.Annotated, typing.Required, typing.NotRequired):
-        return _converter_for(arguments[0], owner, depth)
+        return _converter_for(arguments[0], owner, depth, numbers)
     if kind in (typing.Union, types.UnionType):
         others = [each for each in arguments if each is not type(None)]
-        convert = _converter_for(others[0], owner, depth) if len(others) == 1 else None
+        convert = _converter_for(others[0], owner, depth, numbers) if len(others) == 1 else None
         return None if convert is None else lambda value: None if value is None else convert(value)
     if not isinstance(kind, type) or depth > depth_max:
         return None
+    if hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_validate"):
+        return partial(_to_model, kind)
     if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind):
-        return _record_converter(kind, depth)
+        return _record_converter(kind, depth, numbers)
     if kind in (list, Sequence, set, frozenset, tuple, dict, Mapping):
-        return _collection_converter(kind, arguments, owner, depth)
+        converters = [
+            _converter_for(each, owner, depth + 1, numbers) for each in arguments if each is not ...
+        ]
+        return _collection_converter(kind, arguments, converters, is_exact=bool(numbers))
     if kind in (datetime, date):
         return _to_datetime if kind is datetime else _to_date
     if kind is Decimal:
         return lambda value: Decimal(str(value))
-    return kind if issubclass(kind, Enum | UUID | PurePath) else None
+    return kind if issubclass(kind, Enum | UUID | PurePath) else dict(numbers).get(kind)
 
 
-def _record_converter(kind: type, depth: int) -> Converter | None:
+def _to_model(kind: Any, value: Any) -> Any:
+    try:
+        return kind.model_validate(value, strict=False)
+    except ValueError as error:  # Pydantic's own message would quote the values.
+        found: list[Any] = getattr(error, "errors", list)()
+        raise ValueError(
+            "; ".join(f"{'.'.join(map(str, each['loc']))}: {each['msg']}" for each in found)
+        ) from None
+
+
+def _record_converter(kind: type, depth: int, numbers: _Numbers) -> Converter | None:
     is_class = dataclasses.is_dataclass(kind)
     hints = {each.name: each.type for each in dataclasses.fields(kind)} if is_class else kind.__annotations__
     converters = {
-        name: convert for name, hint in hints.items() if (convert := _converter_for(hint, kind, depth + 1))
+        name: convert
+        for name, hint in hints.items()
+        if (convert := _converter_for(hint, kind, depth + 1, numbers))
     }
     return (lambda value: kind(**_convert_fields(converters, value))) if converters or is_class else None
 
 
-def _collection_converter(kind: type, arguments: tuple[Any, ...], owner: Any, depth: int) -> Converter | None:
+def _collection_converter(
+    kind: type, arguments: tuple[Any, ...], converters: list[Converter | None], *, is_exact: bool
+) -> Converter | None:
     if kind in (dict, Mapping):
-        convert = _converter_for(arguments[-1], owner, depth + 1) if arguments else None
+        convert = converters[-1] if converters else None
+        if is_exact and arguments[:1] == (int,):  # Keys are stored as strings.
+            return lambda value: {int(key): convert(each) if convert else each for key, each in value.items()}
         return None if convert is None else lambda value: {key: convert(each) for key, each in value.items()}
-    is_uniform = len(arguments) == 1 or arguments[1:] == (...,)
-    item = _converter_for(arguments[0], owner, depth + 1) if is_uniform else None
+    if is_exact and len(converters) > 1:
+        return lambda value: tuple(
+            to(each) if to else each for to, each in zip(converters, value, strict=True)
+        )
+    item = converters[0] if len(converters) == 1 else None
     container = kind if kind in (set, frozenset, tuple) else None
     return container if item is None else lambda value: (container or list)(map(item, value))
 

@@ -34,6 +34,8 @@ def _to_json_value(value: Any) -> Any:
         raise _NeedsMarks
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(value, "__pydantic_serializer__") and not isinstance(value, type):
+        return value.model_dump(mode="json", by_alias=True)
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, Enum):

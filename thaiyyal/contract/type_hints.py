@@ -112,6 +112,8 @@ class AnnotationReader:
             return {"type": "integer"} if issubclass(kind, enum.Flag) else _choices(tuple(kind))
         if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__"):
             return self._record_schema(kind, depth)
+        if hasattr(kind, "model_validate") and "root" not in getattr(kind, "model_fields", ()):
+            return {"type": "object"}  # Pydantic validates the fields itself.
         found = next((dict(schema) for base, schema in _BY_CLASS if issubclass(kind, base)), {})
         if kind in (abc.Iterable, abc.Collection):
             found = {"type": "array"}

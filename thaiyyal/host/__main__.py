@@ -1,4 +1,4 @@
-"""The entry point of a package host: `python -I -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
+"""The entry point of a package host: `python -P -s -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
 
 It is run by path, so that `thaiyyal` is the only package that it can import from the node's environment.
 """

@@ -25,7 +25,7 @@ from thaiyyal.host.channel import (
     pack_failure,
 )
 from thaiyyal.host.shared_connections import SharedConnection
-from thaiyyal.host.wire import FAILED, LATE, RESULT, SAY, StepFacts
+from thaiyyal.host.wire import FAILED, FUNCTION_PREFIX, LATE, RESULT, SAY, StepFacts
 from thaiyyal.step_types import StepFailed, UserStepType, registered
 
 if TYPE_CHECKING:
@@ -98,6 +98,10 @@ class HostStepCall:
                 connection = task.result() if task.done() else await asyncio.shield(task)
                 for host in shared.hosts if is_classified else ():
                     self._send_to_runner("connects", host)
+            if name.startswith(FUNCTION_PREFIX):
+                from thaiyyal.host.functions import run_turn  # Most packages have no workflow functions.
+
+                return RESULT, pack_body(run_turn(name.removeprefix(FUNCTION_PREFIX), self.data, self))
             declared = _STEP_TYPES[name]
             if declared.is_async:
                 return RESULT, pack_body(await self._call(declared, connection))

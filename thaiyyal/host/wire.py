@@ -28,6 +28,9 @@ SAY: Final = 14  # [kind, arguments…] from a step; or an event from a trigger,
 REACH: Final = 15
 OPENED: Final = 16  # a connection opened (None) or failed (a Failure)
 
+FUNCTION_PREFIX: Final = "code:"
+"""Starts the step type in the `CALL` of a workflow function's turn (thaiyyal/workflows/turns.py)."""
+
 HEAD: Final = struct.Struct("<IBQ")
 CALL_HEAD: Final = struct.Struct("<Qd?")
 """The header of a `CALL`.

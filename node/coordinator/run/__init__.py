@@ -12,6 +12,7 @@ Each rule is a function that takes the batch's `Transition`, and imports the rul
 - `lifecycle/`: The normal path of an execution, from admission to its end.
 - `retries/`: Failures, retries, dead letters and in-doubt writes.
 - `sagas/`: Compensations, `finally` steps, races and restarts.
+- `calls/`: Workflow functions, and the calls that they make.
 - `approvals/`: Steps that wait for people.
 - `interventions/`: Pausing, skipping and forking.
 - `recordings/`: The events from which time travel recomputes any earlier state.

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from node.coordinator.run.audit import record_calls
+from node.coordinator.run.calls.events import call_ended, cancel_function
 from node.coordinator.run.commands.change_requests import revert_unused_claims
 from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.run.lifecycle.admission import queue_again
@@ -57,8 +58,13 @@ class BatchTransition(Transition):
     ) -> None:
         if scope.body in program.handlers:
             handler_ended(self, x, program, scope, error)
+        elif scope.body == program.call_body:
+            call_ended(self, x, program, scope, result, error)
         else:
             body_ended(self, x, program, scope, result, error)
+
+    def cancel_function(self, x: Execution, program: Program, error: StepError | None) -> bool:
+        return cancel_function(self, x, program, error)
 
     def decide_race(self, x: Execution, program: Program, scope: Scope, race: int, winner: int) -> None:
         decide_race(self, x, program, scope, race, winner)

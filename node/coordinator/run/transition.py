@@ -170,6 +170,10 @@ class Transition(ApplyContext, ABC):
         """Continue the loop or approval whose body has ended."""
 
     @abstractmethod
+    def cancel_function(self, x: Execution, program: Program, error: StepError | None) -> bool:
+        """Pass a cancellation on to the execution's function. Return False if the function cannot run."""
+
+    @abstractmethod
     def decide_race(self, x: Execution, program: Program, scope: Scope, race: int, winner: int) -> None:
         """Give a race that has just been opened its winner, and cancel the losers."""
 

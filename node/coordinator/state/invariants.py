@@ -223,7 +223,9 @@ def _check_execution(
         for segment, attempt in scope.attempts.items():
             assert attempt.segment == segment
             assert attempt.number >= 1
-            assert (attempt.loop is not None) == (attempt.stage == Stage.LOOP)
+            assert (attempt.loop is not None) == (
+                attempt.stage == Stage.LOOP and segment != program.function_segment
+            )
             assert (attempt.dead != 0) == (attempt.stage == Stage.DEAD)
             if attempt.stage == Stage.ACTIVE:
                 active += 1
@@ -256,6 +258,8 @@ def _check_execution(
                 assert loop.done + loop.running == loop.started <= len(loop.items)
                 assert loop.size <= sum(map(len, loop.results))
                 assert loop.begun_bytes == sum(map(partial_body_bytes, (loop.begun or {}).values()))
+    if execution.calls is not None:
+        assert execution.calls.running == sum(body == program.call_body for body, _ in execution.scopes or ())
     assert (active, parked) == (execution.active, execution.parked)
     is_suspended = any(
         a.stage in (Stage.DEAD, Stage.BREAKPOINT)

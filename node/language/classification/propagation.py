@@ -226,7 +226,9 @@ class ClassPropagator:
             self._seen[at] |= read | self.introduced_classes[at]
             enclosing_items = self._item_of(at)
             self._items[at] |= enclosing_items | (
-                self._seen[at] if step.type == "while_loop" else read | self.introduced_classes[at]
+                self._seen[at]
+                if step.type == "while_loop" or at == self._plan.code_step
+                else read | self.introduced_classes[at]
             )
             self._failures[at] |= self._seen[at] | enclosing_items  # a failure names its item
             if flow.writes_state:
@@ -256,7 +258,9 @@ class ClassPropagator:
                 return
             if at in self._ends:
                 self._seen[loop] |= self.result_of(at)
-            if (self._plan.steps[loop].step.data or {}).get("tolerated_failures"):
+            if loop == self._plan.code_step or (self._plan.steps[loop].step.data or {}).get(
+                "tolerated_failures"
+            ):
                 self._seen[loop] |= self._failures[at]
             self._failures[loop] |= self._failures[at] | self._seen[loop]
             at = loop

@@ -163,7 +163,9 @@ class ReadAnalyzer:
         edges = self._edges(step) if self._takes_edges(step) else NO_READS
         is_restart = is_built_in(step.step, RESTART, self._plan.level)
         reuses_inputs = is_restart and (step.step.data or {}).get("inputs") is None
-        own = ReadSet(None if reuses_inputs else given, state=reads_state)
+        own = ReadSet(
+            None if reuses_inputs or step.index == self._plan.code_step else given, state=reads_state
+        )
         return StepFlow(
             merge_reads([own, edges, self.data_reads(step)]),
             self._parts(step)

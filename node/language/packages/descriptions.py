@@ -11,9 +11,11 @@ of an object, whose properties may have these keywords:
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from msgspec import Struct
+
+from node.language.v2.steps.code import FUNCTION_PREFIX
 
 Schema = dict[str, Any]
 
@@ -33,6 +35,9 @@ class StepTypeDescription(Struct, frozen=True, kw_only=True):
     input_optional: bool = True
 
 
+_FUNCTION: Final = StepTypeDescription(effect="pure")
+
+
 class ConnectionTypeDescription(Struct, frozen=True, kw_only=True):
     """A type of connection."""
 
@@ -50,6 +55,12 @@ class TriggerTypeDescription(Struct, frozen=True, kw_only=True):
     has_partitions: bool = False
 
 
+class WorkflowDescription(Struct, frozen=True, kw_only=True):
+    """A workflow function. `definition` is the workflow to register for it, without the pin of its package."""
+
+    definition: dict[str, Any] = {}
+
+
 class PackageDescription(Struct, frozen=True, kw_only=True):
     """The description of one package version. `name` is normalized as in package indexes."""
 
@@ -59,6 +70,12 @@ class PackageDescription(Struct, frozen=True, kw_only=True):
     steps: dict[str, StepTypeDescription] = {}
     connections: dict[str, ConnectionTypeDescription] = {}
     triggers: dict[str, TriggerTypeDescription] = {}
+    workflows: dict[str, WorkflowDescription] = {}  # Since feature level 20.
+
+    @property
+    def runnable(self) -> dict[str, StepTypeDescription]:
+        """Return its step types, and a pure one for each workflow function, by the names that a plan uses."""
+        return self.steps | {FUNCTION_PREFIX + name: _FUNCTION for name in self.workflows}
 
     @property
     def pin(self) -> str:

@@ -19,6 +19,7 @@ from node.language.mocks.provided_results import TEST_RUN_TYPES
 from node.language.packages.descriptions import PackageDescription
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import SHAPES
+from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
 from node.language.versions.fingerprint import parse_definition_json
 
 Packages = Mapping[str, PackageDescription]
@@ -38,7 +39,7 @@ BUNDLED_INTEGRATIONS: Final = frozenset(
 _PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
-_BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES})
+_BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES}) - {CODE}
 
 
 def pins_in(definition: bytes) -> tuple[str, ...]:
@@ -71,6 +72,9 @@ def select_packages(
     stays with its module, unless its package is named or needed anyway. Raises `LoadError`.
     """
     used, declared = custom_step_types_in(tree), tree.get(KEY)
+    offered = {FUNCTION_PREFIX + name for package in packages.values() for name in package.workflows}
+    if any(name.startswith(FUNCTION_PREFIX) for name in used - offered):
+        used.add(CODE)  # It may be a package's own step type, with a field named `function`.
     named = (
         {_normalize_name(name): (name, each) for name, each in declared.items()}
         if isinstance(declared, dict)
@@ -78,7 +82,7 @@ def select_packages(
     )
     needed: dict[str, set[str]] = {}
     for package in packages.values() if used else ():
-        if steps := used & package.steps.keys():
+        if steps := used & package.runnable.keys():
             needed.setdefault(package.name, set()).update(steps)
     chosen = [
         _select_version([each for each in packages.values() if each.name == name], steps, named.get(name))
@@ -129,6 +133,9 @@ def custom_step_types_in(tree: Mapping[str, Any]) -> set[str]:
     for nodes in _values_for_key(tree, "nodes", list):
         for node in nodes:
             for name in _values_for_key(node, "type", str):
+                if name == CODE and isinstance(node.get("data"), dict) and "function" in node["data"]:
+                    names.add(function_type_name(node["data"]))
+                    continue
                 names.update(_values_for_key(node.get("data"), "step", str) if name == "task" else [name])
     return names - _BUILT_IN
 
@@ -163,7 +170,7 @@ def _select_version(
     versions: list[PackageDescription], steps: set[str], declared: tuple[str, Any] | None
 ) -> PackageDescription:
     if declared is None:
-        return next((each for each in versions if steps <= each.steps.keys()), versions[0])
+        return next((each for each in versions if steps <= each.runnable.keys()), versions[0])
     path, version = f"{KEY}.{declared[0]}", declared[1]
     if type(version) is not str or not _VERSION.fullmatch(version):
         text = f'must be a single version as a string, such as "{versions[0].version}"; omit it to use the newest'
@@ -173,8 +180,8 @@ def _select_version(
         available = ", ".join(each.version for each in versions[:10])
         text = f"{missing_package_message(f'{versions[0].name}=={version}')}, or use an available version: {available}"
         raise _load_error(path, text)
-    for step in sorted(steps - found.steps.keys()):
-        other = next(each.version for each in versions if step in each.steps)
+    for step in sorted(steps - found.runnable.keys()):
+        other = next(each.version for each in versions if step in each.runnable)
         raise _load_error(path, f"version {version} has no step type {step}; {other} has it")
     return found
 

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from node.language.messages import ControlPlan
-from node.language.packages.descriptions import PackageDescription, Schema, StepTypeDescription
+from node.language.packages.descriptions import (
+    PackageDescription,
+    Schema,
+    StepTypeDescription,
+    WorkflowDescription,
+)
 from node.language.packages.pins import Packages
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import compile_template
@@ -20,8 +25,13 @@ def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Package
     nodes = tree["nodes"] if control.level > 1 else ()  # Version 1 has neither `task` steps nor templates.
     data_of = {node["id"]: node.get("data") or {} for node in nodes}
     steps: dict[str, dict[str, StepTypeDescription]] = {pin: {} for pin in control.packages}
+    functions: dict[str, dict[str, WorkflowDescription]] = {}
     for segment in control.segments:
-        if segment.package:
+        if segment.package and segment.steps[0] == control.code_step:
+            functions[segment.package] = {
+                data_of[control.step_ids[control.code_step]]["function"]: WorkflowDescription()
+            }
+        elif segment.package:
             last = segment.steps[-1]
             name, data = control.step_types[last], data_of.get(control.step_ids[last], {})
             if name == "task":
@@ -31,7 +41,12 @@ def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Package
             empty = StepTypeDescription(effect="read", schema={"additionalProperties": True})
             _infer_code_fields(steps[segment.package].setdefault(name, empty).schema, data or {})
     return {
-        pin: PackageDescription(name=pin.partition("==")[0], version=pin.partition("==")[2], steps=own)
+        pin: PackageDescription(
+            name=pin.partition("==")[0],
+            version=pin.partition("==")[2],
+            steps=own,
+            workflows=functions.get(pin, {}),
+        )
         for pin, own in steps.items()
     }
 

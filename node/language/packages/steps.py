@@ -8,12 +8,13 @@ from node.language.packages.descriptions import PackageDescription, StepTypeDesc
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.packages.step_data import code_fields, without_editor_fields
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepParameters, StepType
+from node.language.v2.steps.code import FUNCTION_PREFIX, run_turn
 from node.language.values import Value
 
 
 def step_types_of(package: PackageDescription) -> dict[str, StepType]:
     """Return the package's step types by name."""
-    return {name: step_type_of(package.pin, name, each) for name, each in package.steps.items()}
+    return {name: step_type_of(package.pin, name, each) for name, each in package.runnable.items()}
 
 
 def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepType:
@@ -45,7 +46,10 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
         connection=described.connection,
         repeatable=described.repeatable,
     )
-    return StepType(name, (), described.effect, run, needs_data=False, parameters=parameters, package=pin)
+    function = run_turn if name.startswith(FUNCTION_PREFIX) else run
+    return StepType(
+        name, (), described.effect, function, needs_data=False, parameters=parameters, package=pin
+    )
 
 
 def _check(name: str, described: StepTypeDescription, data: dict[str, Value]) -> None:

@@ -22,6 +22,7 @@ from node.language.steps.base import Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.shapes import validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.steps.code import function_type_name, is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART
 
 
@@ -87,6 +88,8 @@ def python_name(step: Step, level: int) -> str:
         return str((step.data or {}).get("step"))
     if step.overrides_builtin:
         return step.type
+    if is_code_step(step, level):
+        return function_type_name(step.data)
     return "" if step.type in (SHAPES if level == 2 else LEVEL1) or step.type in TEST_RUN_TYPES else step.type
 
 

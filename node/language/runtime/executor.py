@@ -45,6 +45,7 @@ from node.language.runtime.input_digest import compute_input_digest
 from node.language.steps.base import RunState, Services, Suspend
 from node.language.v2.expressions.numeric_strings import log_warnings
 from node.language.v2.plan import ITEM, context_names
+from node.language.v2.steps.code import TURN, spawn_of_turn
 from node.language.v2.value_previews import preview_value
 from node.language.values import Value
 
@@ -473,7 +474,8 @@ class _SegmentRun:
         continues = segment.edges_out if error is None else segment.error_edges and self.task.level >= 7
         if segment.shared_state and (continues or (error is None and self.plan.has_handlers)):
             state = self.state.encode()
-        response = failure.response if failure and segment.error_edges and self.task.level >= 20 else None
+        is_handled = segment.error_edges or self.plan.code_step is not None
+        response = failure.response if failure and is_handled and self.task.level >= 20 else None
         return SegmentResult(
             self.outputs,
             self._live_edges(),
@@ -513,6 +515,15 @@ class _SegmentRun:
     def waiting(self, handover: _Handover) -> SegmentResult:
         suspend = handover.suspend
         assert suspend is not None
+        if suspend.kind == TURN:
+            return SegmentResult(
+                {},
+                (),
+                None,
+                {},
+                spawn=spawn_of_turn(handover.step.index, suspend.data),
+                problems=self.problems,
+            )
         if suspend.kind == "spawn":
             spawn = self._spawn(handover.step, suspend.data)
             return SegmentResult({}, (), self.task.state, {}, None, None, spawn, problems=self.problems)

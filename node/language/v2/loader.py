@@ -36,6 +36,7 @@ from node.language.v2.expressions.templates import DataTemplate, StepData, compi
 from node.language.v2.facts import validate_facts
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
+from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
 from node.language.v2.steps.respond import RESPOND
 from node.language.v2.steps.url_templates import compile_url_template
 from node.language.values import from_json
@@ -72,7 +73,7 @@ class _Loader:
         self.packages = packages
         self.custom_types = own
         self.types = {**LEVEL2, **own}
-        self.names = sorted({*SHAPES, *own})
+        self.names = sorted({*SHAPES, *(name for name in own if not name.startswith(FUNCTION_PREFIX))})
         self.problems: list[ValidationIssue] = []
 
     def problem(self, path: str, message: str) -> None:
@@ -180,6 +181,13 @@ class _Loader:
                 self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint}")
             return None
         is_users = type_name in OVERRIDABLE_TYPES and type_name in self.custom_types
+        if type_name == CODE and function_type_name(data) in self.custom_types:
+            is_users = False  # A deployed function is not affected by an unrelated step type named `code`.
+        elif type_name == CODE and not is_users and type(data.get("function")) is str:
+            text = (
+                f"no package has the function {_quote(data['function'])}; add it with `thaiyyal-node deploy`"
+            )
+            self.problem(f"{path}.data.function", text)
         shape = _OPEN if is_users else SHAPES.get(type_name, _OPEN)
         raw = data
         if type_name == "for_each":
@@ -197,7 +205,7 @@ class _Loader:
             )
         if type(named) is str:
             self.check_custom_fields(f"{path}.data.args", named, data.get("args") or {})
-        else:
+        elif is_users or type_name != CODE:
             self.check_custom_fields(f"{path}.data", type_name, data)
         own = self.custom_types.get(named if type(named) is str else type_name)
         fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))

@@ -5,6 +5,7 @@
   those into a guard that catches errors.
 - A loop body is everything downstream of the loop's item port. It is a separate scope that runs once per item. The
   steps downstream of an approval's `remind` port also form a body, which runs once per reminder.
+- The steps on the `call` port of a `code` step form a body too. Each call of the function runs one of them.
 - A step that `undo` or `finally` names starts a body too, which the coordinator runs outside the normal flow.
 - A `node.<id>` reference adds an order edge. For a reference out of a body, the edge leads to the loop step.
 - Steps that use the same shared state (variables, counter and so on) must be ordered by a path. Steps that use
@@ -20,6 +21,7 @@ from collections.abc import Mapping, Sequence
 from node.language.definition import Definition
 from node.language.graph import is_satisfied
 from node.language.v2.planner.checks import (
+    check_calls,
     check_hedges,
     check_item_keys,
     check_ports,
@@ -49,6 +51,7 @@ __all__ = [
     "gather",
     "gather_compensation",
     "gather_guarded",
+    "gather_nothing",
 ]
 
 
@@ -61,6 +64,7 @@ def compile_layout(definition: Definition) -> PlanLayout:
     find_handlers(graph)
     find_scopes(graph)
     graph.fail_if_problems()
+    check_calls(graph)
     check_item_keys(graph)
     check_responses(graph)
     check_handlers(graph)
@@ -104,6 +108,11 @@ def gather_guarded(
 ) -> list[Value] | None:
     """Return the input of a guard: the result or the error value of the guarded step."""
     return gather(sources, results, takes_errors=True)
+
+
+def gather_nothing(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]) -> list[Value]:
+    """Return the inputs of a function's call. It has none, because its data reads the arguments from `item`."""
+    return []
 
 
 def gather_compensation(

@@ -25,6 +25,7 @@ from node.language.v2.steps import (
     analytics,
     approval,
     approval_forms,
+    code,
     control,
     expression_steps,
     http,
@@ -179,6 +180,7 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
             ("body", "done"),
             loop="body",
         ),
+        "code": StepShape((F("function", "text", True, fixed=True),), (code.CALL_PORT,), loop=code.CALL_PORT),
         # guards
         "retry": StepShape(
             (
@@ -341,7 +343,7 @@ MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
 OVERRIDABLE_TYPES: Final = frozenset(
-    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART, tags.SET_TAGS}
+    {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART, tags.SET_TAGS, code.CODE}
 )
 """Built-in types that a custom type of the same name overrides, because the custom type may be older."""
 
@@ -472,4 +474,4 @@ LEVEL2: Final[Mapping[str, StepType]] = MappingProxyType(
     {step_type.name: with_templates(step_type, SHAPES[step_type.name]) for step_type in _NATIVE_TYPES}
     | {name: with_templates(_adapt_level1_type(LEVEL1[name]), SHAPES[name]) for name in _SAME_AS_LEVEL1}
 )
-"""The built-in step types, except `task`, whose data names its function (planner/step_graph.py)."""
+"""The built-in step types, except `task` and `code`, whose data names their function (planner/step_graph.py)."""

@@ -7,6 +7,7 @@ import json
 import os
 import socket
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -20,7 +21,7 @@ from node.worker.supervision.child_process import ChildProcess, LaunchSpec
 from thaiyyal.host import wire
 
 _PROGRAM: Final = str(Path(wire.__file__).with_name("__main__.py"))
-_NODE_PYTHON_VARIABLES: Final = ("PYTHONPATH", "VIRTUAL_ENV", "THAIYYAL_PACKAGES")
+_NODE_PYTHON_VARIABLES: Final = ("PYTHON", "VIRTUAL_ENV", "THAIYYAL_PACKAGES")
 
 
 class HostEvents(Protocol):
@@ -80,9 +81,11 @@ class HostProcess(ChildProcess):
                     folder=PACKAGE, parent_pid=FIRST_PROCESS, user=None, hatch=handoff_fd, ports=rights.ports
                 )
             super().__init__(
-                LaunchSpec([*launch.command, sys.executable, "-I", "-S", "-u", _PROGRAM], launch.descriptors),
+                LaunchSpec(
+                    [*launch.command, sys.executable, "-P", "-s", "-S", "-u", _PROGRAM], launch.descriptors
+                ),
                 [json.dumps(setup)],
-                {name: value for name, value in environment.items() if name not in _NODE_PYTHON_VARIABLES},
+                _isolated(environment),
                 is_sandboxed=sandboxed is not None,
             )
             unless_started.pop_all()
@@ -114,6 +117,12 @@ class HostProcess(ChildProcess):
         if self.handoff is not None:
             self.handoff.close()
         self._events.on_death(status)
+
+
+def _isolated(environment: Mapping[str, str]) -> dict[str, str]:
+    """Remove the variables that `python -I` ignores, and fix the hash seed, so that the order of a set replays."""
+    kept = {name: value for name, value in environment.items() if not name.startswith(_NODE_PYTHON_VARIABLES)}
+    return kept | {"PYTHONHASHSEED": "0"}
 
 
 def _folders(sandbox: SandboxBuilder, rights: StepPermissions, stack: contextlib.ExitStack) -> dict[str, int]:

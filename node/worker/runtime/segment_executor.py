@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final
 
 from msgspec import structs
@@ -86,7 +86,7 @@ class SegmentExecutor:
         registry, package_of = dict(self._step_types), dict[str, PackageDescription]()
         for package in packages:
             registry |= step_types_of(package)
-            package_of |= dict.fromkeys(package.steps, package)
+            package_of |= dict.fromkeys(package.runnable, package)
         try:
             plan = compile_plan(load(definition, registry=registry), self._services.settings)
         except LoadError as error:
@@ -100,7 +100,7 @@ class SegmentExecutor:
             named = [(index, plan.steps[index]) for index in segment.steps[-NAMES_MAX:]]
             needs = None
             if (name := python_name(last.step, plan.level)) in package_of:
-                described = package_of[name].steps[name]
+                described = package_of[name].runnable[name]
                 hosted[last.id] = name, described.inputs
                 connection = plan.definition.connection_of(last.step)
                 needs = package_of[name].pin, connection, described.connection
@@ -208,9 +208,20 @@ def _with_item_keys(
     if not expressions:
         return result
     try:
-        keys = compute_item_keys(
-            expressions, spawn.items, initial_task_state(plan, task).inputs, tenant, task.execution_id
+        compute = partial(
+            compute_item_keys,
+            inputs=initial_task_state(plan, task).inputs,
+            tenant=tenant,
+            execution_id=task.execution_id,
         )
+        if spawn.turn is None:
+            keys = compute(expressions, spawn.items)
+        else:  # Each call has only the keys of its own step.
+            keys = {text: [""] * len(spawn.items) for text in expressions}
+            own = {step.id: list(item_keys_in(step.step.policy).values()) for step in plan.steps}
+            for index, (step_id, _, _) in enumerate(spawn.turn.calls):
+                for text, (key,) in compute(own.get(step_id, []), [spawn.items[index]]).items():
+                    keys[text][index] = key
     except PolicyKeyInvalid as problem:
         error = StepError("expression", str(problem), plan.steps[spawn.step].id, retryable=False)
         return SegmentResult({}, (), None, {}, error)

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import resource
-from collections.abc import Iterable
 from typing import Final
 
 from node.language.messages import Task
-from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE, find_references
+from node.values.references import full_size
 
 _PEAK: Final = b"VmHWM:"
 _STATUS_BYTES_MAX: Final = 4096
@@ -32,17 +31,6 @@ def _read(path: str) -> bytes:
         return os.read(descriptor, _STATUS_BYTES_MAX)
     finally:
         os.close(descriptor)
-
-
-def full_size(values: Iterable[bytes | None]) -> int:
-    """Return the total size of encoded values, including the offloaded payloads that they refer to."""
-    size = 0
-    for value in values:
-        if value:
-            size += len(value)
-            if REFERENCE_MARKER_BYTE in value and REFERENCE_MARKER in value:
-                size += sum(reference.size for reference in find_references(value))
-    return size
 
 
 def task_input_size(task: Task) -> int:

@@ -271,6 +271,11 @@ class WorkerCandidates:
 
     def best(self, ready: ReadyAttempt, cost_s: float) -> Worker | None:
         """Return the worker for an attempt with this estimated cost, or None if all are full."""
+        if ready.attempt.node is not None and ready.attempt.segment == ready.program.function_segment:
+            # The node of the previous turn has the suspended function, so it needs no replay.
+            for _, _, _, worker in self._heap:
+                if worker.id == ready.attempt.node and worker.left:
+                    return worker
         local = self._local
         if (
             local is not None

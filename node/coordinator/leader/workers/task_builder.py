@@ -74,7 +74,7 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
         x.shared if has_state else None,
         x.context,
         item,
-        attempt.resume,
+        x.calls.turn_input() if x.calls is not None and not path else attempt.resume,
         key,
         deadline_s,
         attempt.heartbeat,

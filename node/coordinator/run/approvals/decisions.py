@@ -266,6 +266,8 @@ def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated:
         return False
     if body in program.handlers:
         return _may_start_handler(x, program, body)
+    if body == program.call_body:
+        return not decided_status(x) and not (x.calls is not None and x.calls.outcome)
     loop = program.loop_of[body]
     step = program.segments[loop].steps[0]
     return may_still_wait(x, program, loop, is_repeated=program.plan.step_types[step] == "while_loop")

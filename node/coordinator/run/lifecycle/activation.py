@@ -6,6 +6,7 @@ from sys import intern
 
 from msgspec.structs import replace
 
+from node.coordinator.run.calls.rewind import begin_function
 from node.coordinator.run.lifecycle.attempts import park
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.step_rates import reserve_rate
@@ -162,6 +163,8 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     """Create the first attempt of a segment that has been reached."""
     if t.observer is not None:
         t.observer.segment_opening(program, scope, segment)
+    if segment == program.function_segment:
+        begin_function(t, x, program)
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))

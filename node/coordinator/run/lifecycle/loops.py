@@ -281,10 +281,12 @@ def _give_outcome(
 
 def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
     """Return the encoded item for a body, including the items of enclosing loops as `outer`."""
-    item = loop.items[index]
-    if not loop.is_bare:
-        return item
-    return _WITH_OUTER + item[1:] + _OUTER + (scope.item or NIL)
+    return with_outer(loop.items[index], scope.item) if loop.is_bare else loop.items[index]
+
+
+def with_outer(item: bytes, outer: bytes | None) -> bytes:
+    """Add the field `outer` to an item that is stored without it."""
+    return _WITH_OUTER + item[1:] + _OUTER + (outer or NIL)
 
 
 def body_ended(

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from node.coordinator.run.accounting import record_usage
-from node.coordinator.run.encoded_values import WAIT_MAX_S
+from node.coordinator.run.calls.turns import apply_turn, turn_problem
+from node.coordinator.run.encoded_values import RECEIVED, WAIT_MAX_S
 from node.coordinator.run.extension_points import AttemptPause
 from node.coordinator.run.lifecycle.activation import open_segment
 from node.coordinator.run.lifecycle.attempts import (
@@ -52,6 +53,21 @@ def apply_result(
 ) -> None:
     """Apply the result of an active attempt."""
     problem = _problem(program, attempt, result, t.state)
+    spawn = result.spawn
+    if (
+        not problem
+        and spawn is not None
+        and (spawn.turn is not None or attempt.segment == program.function_segment)
+    ):
+        problem = turn_problem(x, program, attempt.segment, spawn)
+    elif (
+        not problem
+        and attempt.segment == program.function_segment
+        and result.outputs
+        and x.scopes
+        and not x.failed
+    ):
+        problem = "the runner reported the result of a function whose calls are still running"
     if problem is None:
         problem = _value_problem(t, x, scope, result)
         if problem or t.recorder.answers:
@@ -85,6 +101,8 @@ def apply_result(
         pause.reported(t, x, program, scope, attempt, result.wait)
     elif result.wait is not None:
         begin_wait(t, x, program, scope, attempt, result.wait)
+    elif result.spawn is not None and result.spawn.turn is not None:
+        apply_turn(t, x, program, attempt, result.spawn)
     elif result.spawn is not None:
         start_loop(t, x, program, scope, attempt, result.spawn)
     else:
@@ -142,6 +160,10 @@ def _done(
     record_end(t, x, program, scope, attempt, result, KIND_DONE)
     if attempt.resume is not None:
         t.count_bytes(x, -len(attempt.resume))
+        if attempt.signal and x.calls is not None and scope.body == program.call_body:
+            # The function may cancel this call before it receives the result.
+            x.calls.signals[scope.path[0]] = signal = attempt.signal, attempt.resume.removeprefix(RECEIVED)
+            t.count_bytes(x, len(signal[1]))
     if attempt.edited is not None or attempt.stop is not None:
         drop_edit(t, x, attempt)
     segment = attempt.segment
@@ -152,6 +174,8 @@ def _done(
         and program.segments[segment].steps[-1] in result.outputs
     ):
         x.saga.restart_step = program.last_steps[segment]
+        if scope.body:  # The scope of a function's call is gone when the successor starts.
+            _store_outputs(t, x, x, attempt, result)
         t.conclude(x, program, RESTARTED, None)
         return
     following = program.following[segment]

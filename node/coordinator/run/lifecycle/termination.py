@@ -68,8 +68,10 @@ def end_execution(
     """Start no more steps, and set `status` once every active attempt has reported.
 
     Running writes may finish, so that their results are known. With `at_once` they are interrupted instead. An
-    execution that has begun and has a `Saga` runs its cleanup first.
+    execution that has begun and has a `Saga` runs its cleanup first. A workflow function handles a cancellation itself.
     """
+    if status == "cancelled" and x.calls is not None and t.cancel_function(x, program, error):
+        return
     if x.saga is not None and x.gate == Gate.OPEN and any(x.phases):
         t.conclude(x, program, status, error)
         return
@@ -113,7 +115,7 @@ def stop_attempt(
         dead_letter = take_dead_letter(t, x, scope, attempt)
         note_doubt(t, x, program, scope, attempt, dead_letter.error)
         t.state.deadletters.totals.dropped += 1
-    else:
+    elif attempt.stage != Stage.LOOP:
         if has_used_its_key(x, attempt):
             note_doubt(t, x, program, scope, attempt, None)
         if attempt.stage == Stage.SIGNAL:

@@ -38,6 +38,7 @@ from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import PauseInfo
 from node.coordinator.state.timers import TimerKey, TimerSet
 from node.language.messages import SegmentResult, StepError
+from node.language.v2.steps.code import NONDETERMINISTIC
 
 _RETENTION_EXTENSION_S: Final = 86_400.0
 
@@ -61,6 +62,9 @@ def create_dead_letter(
 ) -> bool:
     """Turn a failed step into a dead letter. Return False if its policy is `fail` or the queue is full."""
     kind = program.exhausted[attempt.segment]
+    if attempt.segment == program.function_segment and not program.plan.is_test_run:
+        # A function's own errors are never retryable. Any other failure must not start its compensations.
+        kind = dl.PAUSE if error.retryable or error.code == NONDETERMINISTIC else "fail"
     if kind == "fail":
         return False
     dead_letters, limits = t.state.deadletters, t.state.limits.dead_letters

@@ -296,6 +296,10 @@ def fail_permanently(
             store_shared_state(t, x, scope, result.state)
         _handle_failure(t, x, program, scope, attempt, error, plan, result.error_response if result else None)
         return
+    if scope.body == program.call_body and result is not None and result.error_response is not None:
+        scope.outputs[plan.steps[-1]] = result.error_response  # The function receives it with the error.
+        t.count_bytes(x, len(result.error_response))
+        t.retain_payloads(x, result.error_response)
     close_attempt(t, x, program, scope, attempt.segment, SegmentPhase.FAILED)
     fail_scope(t, x, program, x if ends_test_run and scope.body not in program.handler_of else scope, error)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Any
 
+from node.coordinator.run.calls.rewind import why_not_rewound
 from node.coordinator.run.lifecycle.activation import make_live
 from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, would_repeat
@@ -32,6 +33,8 @@ def why_writes_would_repeat(
     state: State, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool] = lambda _: True
 ) -> str:
     """Return why running the selected steps again could repeat a write, or "" if it could not."""
+    if x.status and x.calls is not None and (problem := why_not_rewound(x.calls, program)):
+        return problem
     entries = with_retry_state(state, x, program).retry_state or RetryState()
     return next(
         (lost_progress(loop.step).message for loop in entries.lost_loops.values() if runs_again(loop)), ""

@@ -63,9 +63,10 @@ def conclude(t: Transition, x: Execution, program: Program, outcome: str, error:
 
 def _stop_normal_flow(t: Transition, x: Execution, program: Program, error: StepError) -> None:
     scopes = [scope for scope in scopes_of(x) if scope.body not in program.handler_of]
-    is_restart = x.saga is not None and x.saga.outcome == RESTARTED
+    # A successor, or a retry of a function, waits for the signals again.
+    waits_again = x.calls is not None or (x.saga is not None and x.saga.outcome == RESTARTED)
     signals = (
-        take_unread_signals(a for scope in scopes for a in scope.attempts.values()) if is_restart else []
+        take_unread_signals(a for scope in scopes for a in scope.attempts.values()) if waits_again else []
     )
     for scope in scopes:
         scope.failed = scope.failed or error

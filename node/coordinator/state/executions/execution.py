@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.call_history import CallHistory
 from node.coordinator.state.executions.deadletters import AttemptFailure
 from node.coordinator.state.executions.journal import JournalEntry, Waits
 from node.coordinator.state.executions.retry_state import RetryState
@@ -52,7 +53,7 @@ class Stage(IntEnum):
     TIMER = 2
     SIGNAL = 3
     BACKOFF = 4
-    LOOP = 5  # bodies run
+    LOOP = 5  # bodies run; a `code` step has no `Attempt.loop`, but `Execution.calls`
     CHILD = 6  # another execution runs; `Attempt.name` is its id
     HELD = 7  # ready, but its execution is paused, or about to migrate
     SLOT = 20  # ready, and waits for a `concurrency` slot
@@ -425,6 +426,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     pending_start: PendingStart | None = None
     skips_failure_handler: bool = False  # it is, or descends from, a failure handler or a test run; level 20
     start_tags: dict[str, str] | None = None  # its tags before a step first changed them; from level 20 on
+    calls: CallHistory | None = None  # None until a `code` step is reached; from feature level 20 on
 
 
 Scope = Execution | LoopBody

@@ -89,6 +89,8 @@ class Program:
         "awaits",
         "bodies",
         "bodies_with_loops",
+        "call_body",
+        "call_segments",
         "chooses",
         "costs_s",
         "delays_s",
@@ -98,6 +100,7 @@ class Program:
         "first_steps",
         "flow_in",
         "following",
+        "function_segment",
         "handler_of",
         "handlers",
         "has_cleanup",
@@ -206,7 +209,15 @@ class Program:
                 self.handler_of[segment.body] = self.handler_of[segment.scope]
         self.races: Final = frozenset(map(self.segment_of, plan.races))
         self.restarts: Final = frozenset(() if plan.is_test_run else map(self.segment_of, plan.restarts))
-        self.has_cleanup: Final = bool(self.handlers or self.races or self.restarts)
+        self.function_segment: Final = -1 if plan.code_step is None else self.segment_of(plan.code_step)
+        """The segment of the `code` step, or -1. `call_body` is its body, and `call_segments` has that body's steps."""
+        self.call_body: Final = (
+            -1 if plan.code_step is None else plan.segments[self.function_segment].body or -1
+        )
+        self.call_segments: Final = {
+            plan.step_ids[each.steps[0]]: each.index for each in plan.segments if each.scope == self.call_body
+        }
+        self.has_cleanup: Final = bool(self.handlers or self.races or self.restarts or self.call_segments)
         self.exhausted: Final = tuple(map(self._on_exhausted, plan.segments))
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
@@ -401,6 +412,8 @@ class Program:
         plan = self.segments[segment]
         if self.level == 1:
             return "in language version 1, a step can read more than its input"
+        if self.call_segments:
+            return "its arguments come from a workflow function, and are part of the function's history"
         if len(plan.steps) > 1:
             return "the steps before it run in the same task, and would run with the original value"
         into = [
@@ -425,6 +438,8 @@ class Program:
         """
         if self.level == 1:
             return "in language version 1, a step can read more than its input"
+        if self.call_segments:
+            return "its arguments come from a workflow function, and are part of the function's history"
         plan = self.segments[self.segment_of(step)]
         if step != plan.steps[0]:
             return plan.steps[plan.steps.index(step) - 1]
@@ -446,6 +461,8 @@ class Program:
     def cannot_resolve(self, segment: int, outputs: dict[int, bytes]) -> str | None:
         """Return why a supplied value cannot replace the outcome of a segment's last step, or None if it can."""
         plan = self.segments[segment]
+        if segment == self.function_segment:
+            return "it is the workflow function, whose calls may still be running"
         if any(
             edge.flow and not edge.live_by_default and edge.number not in plan.error_edges
             for edge in self.edges_out[segment]

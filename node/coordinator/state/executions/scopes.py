@@ -158,6 +158,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
         yield from execution.saga.values()
     if execution.pending_start is not None:
         yield from execution.pending_start.batch
+    if execution.calls is not None:
+        yield from execution.calls.values()
 
 
 def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
@@ -184,6 +186,7 @@ def held_bytes(execution: Execution) -> int:
     total += sum([approval.size for approval in execution.closed or ()])
     total += sum(map(len, execution.saga.values())) if execution.saga is not None else 0
     total += sum(map(len, execution.pending_start.batch)) if execution.pending_start is not None else 0
+    total += sum(map(len, execution.calls.values())) if execution.calls is not None else 0
     for scope in scopes_of(execution):
         total += sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
         for attempt in scope.attempts.values():

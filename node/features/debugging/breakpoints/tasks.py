@@ -12,7 +12,7 @@ from node.coordinator.interface.tasks import results_for
 from node.features.debugging.breakpoints.pausing import pausable_steps
 from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.language.messages import Task, TaskBreakpoint, TaskBreakpoints
-from node.worker.runtime.usage import full_size
+from node.values.references import full_size
 
 condition_inputs_bytes_max: Final = 8 * 1024 * 1024
 """Maximum size of the results that are sent with a task only for breakpoint conditions. Above it, none are sent."""

@@ -190,7 +190,7 @@ async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -
 
 def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, Any]]) -> None:
     """Reject an empty package, and names that clash with built-in types or this node's `step_types`."""
-    if not (package.steps or package.connections or package.triggers):
+    if not (package.runnable or package.connections or package.triggers):
         text = f"{package.pin} has no step, connection or trigger"
         raise invalid_package(
             f"{text}: its entry point {ENTRY_POINT_GROUP} must name the module that defines them"

@@ -9,6 +9,7 @@ from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.approval_forms import ports_of
+from node.language.v2.steps.code import CALL_PORT, is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
 
@@ -79,6 +80,27 @@ def check_resources(graph: StepGraph) -> None:
             )
 
 
+def check_calls(graph: StepGraph) -> None:
+    """Check that a workflow with a `code` step has only that step, its independent calls, and their handlers."""
+    code = next((step for step in graph.steps.values() if is_code_step(step)), None)
+    if code is None:
+        return
+    called = {edge.target for edge in graph.flows if (edge.source, edge.handle) == (code.id, CALL_PORT)}
+    for step in graph.steps.values():
+        is_extra = step is not code and (
+            is_code_step(step) or not (step.id in called or step.id in graph.handlers)
+        )
+        if is_extra or any(expression.nodes for expression in getattr(step.data, "expressions", ())):
+            text = (
+                f"the function {code.id!r} decides which steps run, so every other step must be on its call port, and "
+                "read only `item`; to use a function in a graph, call it with a sub_workflow step"
+            )
+            graph.problem(graph.path_of(step.id), text)
+    for index, edge in enumerate(graph.flows):
+        if (edge.source, edge.handle) != (code.id, CALL_PORT):
+            graph.problem(f"edges[{index}]", f"every edge must start at the call port of {code.id!r}")
+
+
 def check_item_keys(graph: StepGraph) -> None:
     for step in graph.steps.values():
         scope = graph.scope_of[step.id]
@@ -125,7 +147,8 @@ def check_races(graph: StepGraph) -> None:
 def check_restarts(graph: StepGraph) -> None:
     restarts = {step.id: step for step in graph.steps.values() if is_built_in(step, RESTART)}
     for step in restarts.values():
-        if scope := graph.scope_of[step.id]:
+        scope = graph.scope_of[step.id]
+        if scope and not (scope in graph.steps and is_code_step(graph.steps[scope])):
             text = (
                 f"a restart ends the whole execution, so it cannot be part of {describe_scope(graph, scope)}"
             )

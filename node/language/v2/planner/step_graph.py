@@ -12,6 +12,7 @@ from node.language.steps.base import Step, StepType
 from node.language.v2.shapes import StepShape
 from node.language.v2.step_types import SHAPES, shape_of, with_templates
 from node.language.v2.steps.approval_forms import REMIND
+from node.language.v2.steps.code import is_code_step
 from node.language.v2.steps.http import READ_METHODS, method_of
 from node.language.v2.steps.lifecycle import RESTART, is_built_in, with_checked_inputs
 
@@ -60,7 +61,7 @@ class StepGraph:
         """Return the port that leads to the step's body, or None if it has no body."""
         if step.type in _APPROVAL_TYPES:
             return REMIND if step.id in self.reminded else None
-        shape = SHAPES.get(step.type)
+        shape = shape_of(step)
         return shape.loop if shape is not None else None
 
     def is_reminder(self, scope: str) -> bool:
@@ -95,6 +96,8 @@ class StepGraph:
         if step.type == "task":
             own = types.get(str((step.data or {}).get("step")))
             return None if own is None else _custom_step_type(own, "args")
+        if is_code_step(step):
+            return self.definition.type_of(step)
         found = types.get(step.type)
         if found is not None and is_built_in(step, RESTART):
             return with_checked_inputs(found, self.definition)

@@ -1,0 +1,8 @@
+"""The rules of a `code` step: an open loop, to which a workflow function adds calls while others run.
+
+- `turns.py`: A turn of the function starts and cancels calls.
+- `events.py`: A call ends or the execution is cancelled, and the function gets another turn.
+- `rewind.py`: A retry or a fork continues from an earlier point of the history.
+
+See docs/internals/adr/0067-code-workflows.md.
+"""

@@ -1,0 +1,132 @@
+"""Adds events to the history of a function, and gives the function a turn to receive them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.coordinator.run.encoded_values import NIL, truncate_error, with_error_fields
+from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
+from node.coordinator.run.lifecycle.activation import make_ready
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.call_history import NEVER, CallEvent, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import partial_body_bytes
+from node.language import codec
+from node.language.messages import StepError
+from node.language.v2.steps.control import error_value
+from node.values.references import full_size
+
+# Changing either value changes a rule of `apply`.
+_JOURNAL_ENTRIES_PER_CALL: Final = 8
+_SESSION_IDLE_S: Final = 60.0  # A host discards a function that has waited for this long.
+
+
+def calls_max(t: Transition) -> int:
+    """Return the maximum number of calls in one execution."""
+    return t.state.limits.journal_max // _JOURNAL_ENTRIES_PER_CALL
+
+
+def call_ended(
+    t: Transition, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
+) -> None:
+    """Record the outcome of a call. After the `code` step has stopped, only a result is recorded, for a retry."""
+    history, number = x.calls, scope.path[0]
+    assert history is not None
+    assert x.scopes is not None
+    t.count_bytes(x, -partial_body_bytes(scope))
+    del x.scopes[scope.body, scope.path]
+    history.running -= 1
+    attempt, call = x.attempts.get(program.function_segment), history.calls[number]
+    if error is None:
+        add_event(t, x, history, EventKind.RESULT, number, result)
+    elif call.cancelled_after != NEVER:
+        add_event(t, x, history, EventKind.STOPPED, number)
+    elif x.failed is None:
+        add_event(t, x, history, EventKind.FAILURE, number, _failure_value(call.step, error, scope))
+    if attempt is None or x.failed is not None:
+        return
+    if history.size > t.state.limits.loop_results_bytes_max:
+        fail_for_history(t, x, program, history, call.location)
+    elif attempt.stage == Stage.LOOP:
+        continue_function(t, x, program, history, attempt)
+
+
+def _failure_value(step: str, error: StepError, scope: LoopBody) -> bytes:
+    """Return the value of a failed call. The only output that its scope can have is an HTTP error response."""
+    error = truncate_error(error)
+    value = codec.encode(
+        error_value(step, code=error.code, message=error.message, type=error.type, attempts=0)
+    )
+    return next((with_error_fields(value, response) for response in scope.outputs.values()), value)
+
+
+def add_event(
+    t: Transition, x: Execution, history: CallHistory, kind: EventKind, call: int, value: bytes = NIL
+) -> None:
+    """Append an event, whose payloads the execution already retains."""
+    history.events.append(CallEvent(int(kind), call, t.now, value))
+    history.size += full_size((value,))
+    t.count_bytes(x, len(value))
+
+
+def continue_function(
+    t: Transition, x: Execution, program: Program, history: CallHistory, attempt: Attempt
+) -> None:
+    """Give a waiting function a turn if it has new events. An ended one gets its last turn when no call is running."""
+    if history.running if history.outcome else history.received == len(history.events):
+        return
+    if history.outcome == "cancelled":
+        error = StepError("cancelled", history.cancellation or "cancelled", None, retryable=False)
+        t.conclude(x, program, "cancelled", error)
+        return
+    if t.now - attempt.since > _SESSION_IDLE_S:  # The function has been discarded, so do not look for it.
+        set_session(t, x, history, None)
+    make_ready(t, x, program, x, attempt)
+
+
+def set_session(t: Transition, x: Execution, history: CallHistory, session: bytes | None) -> None:
+    """Replace the identifier of the suspended function. With None, the next turn is a replay."""
+    t.count_bytes(x, len(session or b"") - len(history.session or b""))
+    history.session = session
+
+
+def cancel_function(t: Transition, x: Execution, program: Program, error: StepError | None) -> bool:
+    """Pass the cancellation of an execution on to its function, which may still make calls to clean up.
+
+    Return False if the function cannot run, so that the execution must be stopped instead.
+    """
+    history, attempt = x.calls, x.attempts.get(program.function_segment)
+    if (
+        history is None
+        or attempt is None
+        or attempt.dead
+        or x.failed is not None
+        or history.received == NEVER
+    ):
+        return False
+    if history.cancellation is None:
+        history.cancellation = "cancelled" if error is None else error.message
+        add_event(t, x, history, EventKind.CANCELLATION, NEVER)
+    x.paused, x.is_migrating = None, False
+    resume_paused_attempts(t, x, program)
+    if attempt.stage == Stage.LOOP:
+        continue_function(t, x, program, history, attempt)
+    return True
+
+
+def fail_for_history(
+    t: Transition, x: Execution, program: Program, history: CallHistory, location: str
+) -> None:
+    """Fail an execution whose history has reached a limit at this source line."""
+    bytes_max = t.state.limits.loop_results_bytes_max
+    what = (
+        f"{bytes_max} bytes of arguments and results" if history.size > bytes_max else f"{calls_max(t)} calls"
+    )
+    text = (
+        f"{location}: the history of the function exceeds its limit of {what}; "
+        "continue in a new execution with ctx.restart(), or move work into child workflows"
+    )
+    step = program.last_steps[program.function_segment]
+    end_execution(t, x, program, "failed", StepError("history_too_long", text, step, retryable=False))

@@ -1,0 +1,82 @@
+"""Takes the history of a function back to the point from which a retry or a fork continues."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
+from node.values.references import full_size
+
+
+def begin_function(t: Transition, x: Execution, program: Program) -> None:
+    """Create the history when the `code` step is reached, or rewind it if the execution is retried."""
+    if x.calls is None:
+        x.calls = CallHistory(x.id, t.now)
+        return
+    before, x.calls = x.calls, rewound(x.calls, program, _retry_point(x.calls))
+    t.count_bytes(x, sum(map(len, x.calls.values())) - sum(map(len, before.values())))
+
+
+def rewound(
+    history: CallHistory, program: Program, point: int, *, reuses_later_results: bool = True
+) -> CallHistory:
+    """Return the history as it was after `point` events. The calls that were unfinished then will start again.
+
+    With `reuses_later_results`, those of them that have succeeded since do not run again.
+    """
+    calls = [
+        replace(call, cancelled_after=NEVER) if call.cancelled_after > point else replace(call)
+        for call in history.calls
+        if call.after <= point
+    ]
+    events = history.events[: max(point, 0)]
+    received = min(point, history.received)
+    if reuses_later_results:
+        later = [each for each in history.events[len(events) :] if each.kind == EventKind.RESULT]
+        events += [
+            each
+            for each in later
+            if each.call < len(calls) and not _gave_signal_back(history.calls[each.call], program)
+        ]
+    ended = {event.call for event in events}
+    found = CallHistory(history.seed, history.started_at, calls, events, received)
+    found.to_reopen = [
+        number
+        for number, call in enumerate(calls)
+        if number not in ended and program.call_segments.get(call.step) not in program.undo_of
+    ]
+    found.size = full_size(found.values())
+    if any(event.kind == EventKind.CANCELLATION for event in events):
+        found.cancellation = history.cancellation
+    return found
+
+
+def _gave_signal_back(call: Call, program: Program) -> bool:
+    segment = program.call_segments.get(call.step)
+    return (
+        call.cancelled_after != NEVER and segment is not None and program.last_types[segment] == "wait_signal"
+    )
+
+
+def _retry_point(history: CallHistory) -> int:
+    """Return the number of events before the one that ended the function."""
+    points = [at for at, event in enumerate(history.events) if event.kind == EventKind.CANCELLATION]
+    if history.failed_at is not None:
+        points.append(history.failed_at)
+    return min(points, default=len(history.events))
+
+
+def why_not_rewound(history: CallHistory, program: Program) -> str:
+    """Return why a retry could repeat a write or lose a signal, or "" if it could not."""
+    point = _retry_point(history)
+    for call in history.calls:
+        segment = program.call_segments.get(call.step)
+        if call.after > point and call.has_started and (segment is None or program.has_effects[segment]):
+            return (
+                f"the function called {call.step} ({call.location}) after it had failed or was cancelled, and a retry "
+                "could repeat that call; fork the execution at an earlier call, or start a new one"
+            )
+    return ""

@@ -1,0 +1,142 @@
+"""Applies a turn of a workflow function: cancels calls, starts new ones, and waits for the next event."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.coordinator.run.calls.events import (
+    add_event,
+    calls_max,
+    continue_function,
+    fail_for_history,
+    set_session,
+)
+from node.coordinator.run.lifecycle.activation import make_ready, open_segment
+from node.coordinator.run.lifecycle.loops import with_outer
+from node.coordinator.run.lifecycle.termination import fail_scope
+from node.coordinator.run.sagas.cancellation import STOPPED, return_signals, take_unread_signals
+from node.coordinator.run.sagas.compensations import add_compensation
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, SegmentPhase, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import place_key
+from node.coordinator.state.executions.saga import Compensation
+from node.language.messages import Spawn, Turn
+from node.values.references import full_size
+
+_LOCATION_CHARS_MAX: Final = 300
+_SKIPPED: Final = bytes((SegmentPhase.SKIPPED,))
+
+
+def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> str | None:
+    """Return why a reported turn is invalid, or None."""
+    history, turn = x.calls, spawn.turn
+    if history is None or turn is None or segment != program.function_segment:
+        return "the runner reported a turn for a step that is not a function, or a loop for a function"
+    if spawn.carry is None:
+        return "the runner could not replay the function" if history.session is None else None
+    count = len(history.calls) + len(turn.calls)
+    if (
+        len(turn.calls) != len(spawn.items)
+        or not max(history.received, 0) <= turn.received <= len(history.events)
+        or turn.outcome not in ("", "completed", "failed", "cancelled")
+        or any(
+            step not in program.call_segments or len(line) > _LOCATION_CHARS_MAX
+            for step, line, _ in turn.calls
+        )
+        or any(not 0 <= number < count for number, _ in turn.cancelled)
+    ):
+        return "the runner reported a turn that does not match the history of the function"
+    has_work = history.running or history.to_reopen or turn.received < len(history.events)
+    if not turn.outcome and not has_work:
+        has_work = any(program.call_segments[step] not in program.undo_of for step, _, _ in turn.calls)
+    if not (has_work or (turn.outcome and not history.outcome)):
+        return "the runner reported a turn after which the function cannot continue"
+    return None
+
+
+def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, spawn: Spawn) -> None:
+    """Apply a valid turn. One without `carry` has not found the suspended function, and is followed by a replay."""
+    history, turn = x.calls, spawn.turn
+    assert history is not None
+    assert turn is not None
+    attempt.number += 1
+    set_session(t, x, history, spawn.carry)
+    if spawn.carry is None:
+        make_ready(t, x, program, x, attempt)
+        return
+    attempt.failures = attempt.losses = attempt.lost = 0
+    attempt.stage, attempt.since = Stage.LOOP, t.now
+    first = len(history.calls)
+    if turn.calls:
+        size = full_size(spawn.items)
+        excess = first + len(turn.calls) - calls_max(t)
+        if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
+            history.size += size
+            fail_for_history(t, x, program, history, turn.calls[-max(excess, 1)][1])
+            return
+        history.size += size
+        _record_calls(t, x, history, spawn, turn)
+    attempt.stage = Stage.ACTIVE  # A call that ends within this turn must not start the next one yet.
+    if turn.cancelled or history.signals:
+        _cancel_calls(t, x, program, history, turn)
+    history.received, history.outcome = turn.received, turn.outcome
+    if turn.outcome == "failed":
+        history.failed_at = min(max(turn.failed_at, NEVER), turn.received)
+    numbers, history.to_reopen = [*history.to_reopen, *range(first, len(history.calls))], []
+    for number in numbers:
+        _start_call(t, x, program, history, number)
+    attempt.stage = Stage.LOOP
+    continue_function(t, x, program, history, attempt)
+
+
+def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spawn, turn: Turn) -> None:
+    for index, ((step, location, after), item) in enumerate(zip(turn.calls, spawn.items, strict=True)):
+        call = Call(step, item, location, after)
+        if spawn.keys:
+            call.keys = {text: keys[index] for text, keys in spawn.keys.items() if keys[index]} or None
+        history.calls.append(call)
+        t.retain_payloads(x, item)
+    t.count_bytes(x, sum(map(len, spawn.items)))
+
+
+def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHistory, turn: Turn) -> None:
+    """Stop the cancelled calls. A signal that one of them has already taken goes to the next call that waits for it."""
+    signals, scopes = [], []
+    for number, after in turn.cancelled:
+        history.calls[number].cancelled_after = after
+        if (signal := history.signals.pop(number, None)) is not None:
+            t.count_bytes(x, -len(signal[1]))
+            signals.append(signal)
+        scope = x.scopes.get((program.call_body, (number,))) if x.scopes else None
+        if scope is not None and scope.failed is None:
+            signals += take_unread_signals(scope.attempts.values())
+            scopes.append(scope)
+    for scope in scopes:
+        fail_scope(t, x, program, scope, STOPPED)
+    for event in history.events[max(history.received, 0) : turn.received] if history.signals else ():
+        if (signal := history.signals.pop(event.call, None)) is not None:
+            t.count_bytes(x, -len(signal[1]))
+    return_signals(t, x, program, signals)
+
+
+def _start_call(t: Transition, x: Execution, program: Program, history: CallHistory, number: int) -> None:
+    """Open a scope in which only the call's own step runs. A step with `undo` only registers its compensation."""
+    call, body, path = history.calls[number], program.call_body, (number,)
+    segment, item = program.call_segments[call.step], with_outer(call.item, None)
+    if segment in program.undo_of:
+        add_compensation(t, x, place_key(call.step, path), Compensation(call.step, path, 0, item=item))
+        return
+    if call.cancelled_after != NEVER:
+        add_event(t, x, history, EventKind.STOPPED, number)
+        return
+    phases = bytearray(_SKIPPED * program.scope_size[body])
+    phases[program.local[segment]] = SegmentPhase.UNRESOLVED
+    scope = LoopBody(body, path, phases, 1, {}, {}, {}, item, item_keys=call.keys)
+    if x.scopes is None:
+        x.scopes = {}
+    x.scopes[body, path] = scope
+    call.has_started = True
+    history.running += 1
+    open_segment(t, x, program, scope, segment)

@@ -1,0 +1,100 @@
+"""The history of a workflow function: the calls that it has made, and the events that it receives.
+
+A function must make the same calls whenever it receives the same events in the same order, so the history is enough to
+rebuild its state. Field order is the on-disk format. All of this needs feature level 20.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import Final
+
+from msgspec import Struct
+from msgspec.msgpack import Encoder
+
+from node.values.references import array_of
+
+NEVER: Final = -1
+_NIL: Final = b"\xc0"
+_encode: Final = Encoder().encode
+
+
+class EventKind(IntEnum):
+    """The kinds of event that a function receives. thaiyyal/workflows/turns.py has the same numbers."""
+
+    RESULT = 0
+    FAILURE = 1  # The value is that of an error port.
+    STOPPED = 2  # The call was cancelled, and has ended without a result.
+    CANCELLATION = 3  # The execution is cancelled. The event belongs to no call.
+
+
+class Call(Struct, array_like=True, gc=False):
+    """One call of a function. Its index in `CallHistory.calls` is its number, and its loop path."""
+
+    step: str
+    item: bytes  # a loop item, whose `item` is the arguments
+    location: str  # the source line, as `file:line`
+    after: int  # the number of events that the function had received when it made the call
+    cancelled_after: int = NEVER  # like `after`, if the function has cancelled the call
+    has_started: bool = False
+    keys: dict[str, str] | None = None  # the policy keys of its item, by expression
+
+
+class CallEvent(Struct, array_like=True, frozen=True, gc=False):
+    """An input of a function. Each call, other than the registration of a compensation, causes one when it ends."""
+
+    kind: int
+    call: int
+    at: float
+    value: bytes = _NIL
+
+
+class CallHistory(Struct, array_like=True):
+    """The state of an execution's `code` step. A *turn* is one task that passes new events to the function."""
+
+    seed: str  # for `ctx.random` and `ctx.uuid`; a fork inherits it
+    started_at: float
+    calls: list[Call] = []
+    events: list[CallEvent] = []
+    received: int = (
+        NEVER  # the number of events that committed turns have passed on; `NEVER` before the first
+    )
+    session: bytes | None = (
+        None  # identifies the suspended function, and carries the data classes that it has read
+    )
+    running: int = 0  # calls that have a scope
+    size: int = 0  # bytes of all arguments and results, including offloaded ones
+    outcome: str = ""  # completed | failed | cancelled, once the function has ended
+    failed_at: int | None = None  # the event that made it fail; `NEVER` if it failed before the first
+    cancellation: str | None = None  # the message of the execution's cancellation, once that is requested
+    signals: dict[int, tuple[str, bytes]] = {}  # by call: signals whose event the function has not received
+    to_reopen: list[int] = []  # calls that start again after the next turn, in a retry or a fork
+
+    def values(self) -> Iterator[bytes]:
+        """Yield every stored value."""
+        yield from (call.item for call in self.calls)
+        yield from (event.value for event in self.events)
+        yield from (payload for _, payload in self.signals.values())
+        if self.session is not None:
+            yield self.session
+
+    def turn_input(self) -> bytes:
+        """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay."""
+        first, calls = max(self.received, 0), []
+        if self.session is None:
+            first = 0
+            calls = [
+                b"\x94"
+                + _encode(call.step)
+                + call.item
+                + _encode(call.location)
+                + _encode(call.cancelled_after != NEVER)
+                for call in self.calls
+            ]
+        events = [
+            b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value
+            for each in self.events[first:]
+        ]
+        facts = _encode((self.seed, self.started_at, self.received, self.outcome))
+        return b"\x94" + (self.session or _NIL) + facts + array_of(calls) + array_of(events)

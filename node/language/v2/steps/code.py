@@ -1,0 +1,75 @@
+"""The `code` step, which runs one turn of a workflow function in the host of its package.
+
+thaiyyal/workflows/turns.py describes the request and the response. The coordinator's part is in
+node/coordinator/run/calls/.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from node.language import codec
+from node.language.messages import Spawn, Turn
+from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
+from node.language.values import Value
+
+CODE: Final = "code"
+CALL_PORT: Final = "call"
+FUNCTION_PREFIX: Final = "code:"
+"""The prefix of the step type that stands for a workflow function of a package. No declared name has a colon."""
+NONDETERMINISTIC: Final = "nondeterministic"
+TURN: Final = "turn"
+
+
+def is_code_step(step: Step, level: int = 2) -> bool:
+    """Return whether the step has the built-in type `code`."""
+    return step.type == CODE and level > 1 and not step.overrides_builtin
+
+
+def function_type_name(data: Mapping[str, Any] | None) -> str:
+    """Return the name of the step type that a `code` step with this data runs."""
+    return f"{FUNCTION_PREFIX}{(data or {}).get('function')}"
+
+
+async def run_turn(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Return the result of the function, or a `Suspend` with the response to a turn after which it has none yet."""
+    if services.call_package is None or type(state.resumed) is not list:
+        raise StepFailed("a workflow function runs only on a node", code="package_missing", retryable=False)
+    request = turn_request(state.execution_id, state.inputs, state.resumed)
+    response = await services.call_package(Step(step.id, step.type, request), ())
+    return response["result"] if "result" in response else Suspend(TURN, data=response)
+
+
+def turn_request(execution_id: str, inputs: Mapping[str, Value], turn_input: Value) -> dict[str, Value]:
+    """Build the request of a turn from the decoded and decrypted `CallHistory.turn_input`."""
+    session, (seed, started_at, received, outcome), calls, events = turn_input
+    request = {"execution_id": execution_id, "session": session, "events": events}
+    if session is None:
+        request |= {
+            "seed": seed,
+            "started_at": started_at,
+            "inputs": dict(inputs),
+            "received": received,
+            "has_ended": bool(outcome),
+            "calls": [
+                [name, item["item"], location, is_cancelled] for name, item, location, is_cancelled in calls
+            ],
+        }
+    return request
+
+
+def spawn_of_turn(step: int, response: Mapping[str, Any]) -> Spawn:
+    """Convert the response to a turn. Each new call becomes a loop item, and the session becomes `carry`."""
+    if response.get("session") is None:
+        return Spawn(step, [], 0, 0, turn=Turn())
+    calls, first = response["calls"], float(response["first_call"])
+    turn = Turn(
+        [(name, location, int(after)) for name, _, location, after in calls],
+        [(int(number), int(after)) for number, after in response["cancelled"]],
+        int(response["received"]),
+        response.get("outcome", ""),
+        int(response.get("failed_at", 0)),
+    )
+    items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(calls)]
+    return Spawn(step, items, 0, 0, codec.encode(response["session"]), is_bare=True, turn=turn)

@@ -1,0 +1,182 @@
+"""What a workflow function may do: its types, its call sites, and the errors for what it must not do."""
+
+import pytest
+
+from tests.support.rigs.code_rig import CodeDriver
+from thaiyyal.workflows import guards, registered
+from thaiyyal.workflows.definition import definition_of
+from thaiyyal.workflows.errors import WorkflowInvalid
+
+
+def main_with(*lines, before=""):
+    """Return a module whose workflow has this body. Without `before`, the body starts at line 10."""
+    return f"{before or 'pass'}\n@workflow\nasync def main(ctx, text: str = ''):\n" + "".join(
+        f"    {each}\n" for each in lines
+    )
+
+
+def steps_of(name="main"):
+    return {node["id"]: node for node in definition_of(registered()[name])["nodes"]}
+
+
+def test_values_arrive_as_their_annotated_types(drive):
+    d = drive("""
+        import dataclasses, datetime, pydantic
+        @dataclasses.dataclass
+        class Line:
+            price: float
+        class Order(pydantic.BaseModel):
+            day: datetime.date
+        @step_type(effect="pure")
+        def parts(order: Order) -> tuple[Order, dict[int, Line]]:
+            return order, {order.day.day: Line(2.0)}
+        @workflow
+        async def main(ctx, order: Order, line: Line):
+            return repr([line, await ctx.call(parts, order), await ctx.signal("line", Line)])
+    """)
+    d.begin(order={"day": "2027-01-05"}, line={"price": 1}, undeclared=1)
+    d.signal("line", {"price": 3})
+    expected = (
+        "[Line(price=1.0), (Order(day=datetime.date(2027, 1, 5)), {5: Line(price=2.0)}), Line(price=3.0)]"
+    )
+    assert d.result() == expected
+
+
+def test_the_signature_declares_the_inputs(load):
+    load('''
+        import datetime, typing
+        @workflow(classes={"day": "personal"})
+        async def main(ctx, day: datetime.date, size: typing.Literal["s", "m"] = "s", count: int | None = None):
+            """Ship an order.
+
+            Args:
+                day: The day of delivery.
+            """
+    ''')
+    assert definition_of(registered()["main"])["inputs"] == {
+        "day": {
+            "required": True,
+            "description": "The day of delivery.",
+            "type": "string",
+            "format": "date",
+            "class": "personal",
+        },
+        "size": {"default": "s", "type": "string", "choices": ["s", "m"]},
+        "count": {"default": None, "type": "number"},
+    }
+
+
+def test_random_values_and_the_order_of_finished_tasks_replay(drive):
+    d = drive(main_with(
+        "tasks = [asyncio.create_task(ctx.call(read, number)) for number in range(8)]",
+        "done, _ = await asyncio.wait(tasks)",
+        "drawn = [ctx.random().random(), str(ctx.uuid()), [each.result() for each in done], float('nan')]",
+        "await ctx.call(write, drawn)",
+        "return len({ctx.uuid(), ctx.uuid()})",
+    ))  # fmt: skip
+    d.begin()
+    assert d.result() == 2
+
+
+def test_calls_are_found_in_helpers_classes_and_variables(drive):
+    d = drive("""
+        async def helper(context, step):
+            return await context.call(step, "helper")
+        class Saga:
+            def __init__(self, ctx):
+                self.ctx = ctx
+            def run(self):
+                return self.ctx.call("set", values={"by": "class"})
+        @workflow
+        async def main(ctx):
+            careful = ctx.with_policy(timeout_s=5)
+            urgent = await helper(ctx.with_policy(priority=1), read)
+            return [urgent, await Saga(ctx).run(), await careful.call(write, 1)]
+    """)
+    d.begin()
+    assert d.result() == ["helper", {"by": "class"}, "wrote 1"]
+    steps = steps_of()
+    assert [steps[call.step].get("policy") for call in d.root.calls.calls] == [
+        {"priority": 1},
+        None,
+        {"timeout_s": 5},
+    ]
+
+
+def test_only_the_authors_own_text_is_a_template(drive):
+    d = drive(main_with('return await ctx.call("set", values={"own": "{{ 1 + 1 }}", "user": text})'))
+    d.begin(text="{{ 2 + 2 }}")
+    assert d.result() == {"own": 2, "user": "{{ 2 + 2 }}"}
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("time.time()", "ctx.now()"),
+        ("random.choice('ab')", "ctx.random()"),
+        ("random.Random()", "ctx.random()"),
+        ("datetime.now()", "ctx.now()"),
+        ("uuid4()", "ctx.uuid()"),
+        ("time.sleep(1)", "ctx.sleep()"),
+        ("await ctx.call(write, wat=1)", "what"),
+        ("await ctx.call(main)", "ctx.child()"),
+        ("await ctx.call('delay', duration=1)", "ctx.sleep()"),
+        ("await ctx.with_policy(queue=text).call(write, 1)", "queue"),
+        ("await ctx.call('http', **text)", "**"),
+    ],
+)
+def test_a_mistake_in_the_source_is_found_at_deployment(load, line, advice):
+    load(main_with(line, before="from datetime import datetime; from uuid import uuid4"))
+    with pytest.raises(WorkflowInvalid) as raised:
+        steps_of()
+    assert raised.value.line == 10
+    assert advice in raised.value.text
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "advice"),
+    [
+        ("import time as clock; clock.time()", "forbidden_call", "ctx.now()"),
+        ("getattr(random, 'random')()", "forbidden_call", "ctx.random()"),
+        ("import socket; socket.getaddrinfo('127.0.0.1', 1)", "forbidden_call", "ctx.call()"),
+        ("await asyncio.to_thread(print)", "forbidden_call", "ctx.call()"),
+        ("await ctx.call(write, {1, 2})", "not_storable", "make it a list"),
+        ("await ctx.call(write, '\\ud800')", "not_storable", "Unicode"),
+        ("await getattr(ctx, 'call')(write, 1)", "call_unknown", "ctx.call("),
+        ("await asyncio.Event().wait()", "deadlock", "never"),
+        ("1 / 0", "function_failed", "ZeroDivisionError"),
+    ],
+)
+def test_a_mistake_at_run_time_fails_the_execution_with_its_line(drive, line, code, advice):
+    d = drive(main_with(line))
+    d.begin()
+    d.run()
+    assert (d.root.status, d.root.error.code, d.root.error.message.partition(": ")[0]) == (
+        "failed",
+        code,
+        "shop.py:10",
+    )
+    assert advice in d.root.error.message
+
+
+@pytest.mark.parametrize("line", ["while True: pass", "while True: await asyncio.sleep(0)"])
+def test_a_function_that_never_yields_is_interrupted(load, monkeypatch, line):
+    monkeypatch.setattr(guards, "busy_s_max", 0.01)
+    monkeypatch.setattr(guards, "_CHECK_EVERY_S", 0.01)
+    load(main_with(line))
+    d = CodeDriver()
+    d.begin()
+    d.run()
+    assert (d.root.error.code, d.root.error.message.partition(": ")[0]) == ("function_stuck", "shop.py:10")
+
+
+def test_libraries_may_read_the_clock_and_seeded_generators_work(drive):
+    d = drive(
+        main_with(
+            "logging.getLogger('shop').error('text')",
+            "return random.Random(1).randrange(100)",
+            before="import logging",
+        )
+    )
+    d.begin()
+    assert d.result() == 17

@@ -1,0 +1,120 @@
+"""Code workflows in the real host processes of a node."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.code_packages import deploy
+from tests.support.nodes.embedded_node import embedded_node
+from tests.support.servers.ledger import Behaviour, ledger
+from tests.waiting import eventually
+from thaiyyal import ExecutionFailed
+
+SHOP = """
+    import asyncio
+    from thaiyyal import CallFailed, step_type, workflow
+
+    @step_type("price", effect="read")
+    async def price(item: str) -> float:
+        return 600.0
+
+    @step_type("charge", effect="write")
+    def charge(*, order: int, amount: float, ctx) -> str:
+        return f"{order}:{amount}"
+
+    @workflow("order")
+    async def order(ctx, order_id: int, items: list[str]) -> str:
+        prices = await asyncio.gather(*(ctx.call(price, item=item) for item in items))
+        if sum(prices) > 1000 and not (await ctx.approval(title="Large order")).approved:
+            return "rejected"
+        receipt = await ctx.call(charge, order=order_id, amount=sum(prices))
+        print("charged", receipt)
+        async with asyncio.timeout(3 * 86400):
+            await ctx.signal("delivered")
+        return receipt
+
+    @workflow
+    async def request(ctx, url: str):
+        limited = ctx.with_policy(concurrency={"max": 1, "key": "item.body.customer"})
+        await ctx.call(price, "a call without that key")
+        try:
+            await limited.call("http", method="POST", url=url, body={"customer": ctx.execution_id})
+        except CallFailed as error:
+            return [error.code, error.status]
+
+    @workflow
+    async def large(ctx):
+        numbers = await ctx.child("graph")
+        return len((await ctx.call("set", values={"numbers": numbers}))["numbers"])
+
+    @workflow
+    async def hashes(ctx):
+        return hash("text") % 1000
+
+    @workflow
+    async def stuck(ctx):
+        while True:
+            pass
+"""
+GRAPH = {
+    "language": 2,
+    "workflow_id": "graph",
+    "nodes": [
+        {"id": "code", "type": "sub_workflow", "data": {"workflow_id": "hashes"}},
+        {"id": "many", "type": "expression", "data": {"expression": "range(0, 10000)"}},
+    ],
+    "edges": [{"source": "code", "target": "many"}],
+}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with embedded_node(tmp_path_factory.mktemp("data"), "--allow-http", "--allow-localhost") as node:
+        with node.client() as client:
+            deploy(client, SHOP)
+        yield node
+
+
+@pytest.fixture
+def client(node):
+    with node.client() as client:
+        yield client
+
+
+def test_an_order_waits_for_its_approval_and_its_signal(client):
+    id = client.start(workflow_id="order", inputs={"order_id": 7, "items": ["tea", "cup"]}).id
+    client.signal(id, "delivered")
+    eventually(lambda: client.approvals.list()[1], what="the approval")
+    client.signal(id, "approval:approval", {"approved": True})
+    assert client.wait(id).final_output == "7:1200"
+    assert [line.text for line in client.logs(id)] == ["charged 7:1200"]
+
+
+def test_an_http_error_has_its_status_and_a_limit_can_use_an_argument(client):
+    with ledger() as sink:
+        sink.behave = lambda _: Behaviour(status=402)
+        execution = client.run(workflow_id="request", inputs={"url": sink.url("pay")})
+    assert execution.final_output == ["http_status", 402]
+    assert [each.key for each in sink.attempts] == [f"{execution.id}:http:1"]
+
+
+def test_code_and_graph_workflows_call_each_other_with_large_values(client):
+    client.register_workflow(GRAPH)
+    assert client.run(workflow_id="large").final_output == 10000
+
+
+def test_the_hash_seed_is_fixed(client):
+    command = [sys.executable, "-S", "-c", 'print(hash("text") % 1000)']
+    expected = int(subprocess.check_output(command, env={"PYTHONHASHSEED": "0"}))
+    assert client.run(workflow_id="hashes").final_output == expected
+
+
+@pytest.mark.slow
+def test_a_function_that_never_yields_does_not_harm_the_others_in_its_host(client):
+    waiting = client.start(workflow_id="order", inputs={"order_id": 1, "items": ["tea"]}).id
+    with pytest.raises(ExecutionFailed) as raised:
+        client.run(workflow_id="stuck")
+    assert raised.value.execution.error.code == "function_stuck"
+    client.signal(waiting, "delivered")
+    assert client.wait(waiting).final_output == "1:600"

@@ -1,0 +1,360 @@
+"""Finds the calls that a workflow function can make. Each becomes a step of its definition.
+
+The engine applies policies and access rules to the steps of a definition, so those must be known before the function
+runs. A constant argument becomes a literal in the step's data. Any other argument becomes a template that reads `item`.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import cache
+from types import FunctionType
+from typing import Any, Final
+
+from thaiyyal import step_types
+from thaiyyal.contract.introspection import describe_step
+from thaiyyal.contract.type_hints import has_flag
+from thaiyyal.step_types import UserStepType
+from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
+from thaiyyal.workflows.errors import WorkflowInvalid
+from thaiyyal.workflows.guards import problem_of_call
+from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, reachable_sources
+
+_STEP_TYPES: Final = {
+    "sleep": "delay",
+    "signal": "wait_signal",
+    "approval": "approval",
+    "child": "sub_workflow",
+    "restart": "restart",
+}
+_METHODS: Final = frozenset({"call", "undo", *_STEP_TYPES})
+_NOT_CALLABLE: Final = {
+    **{kind: f"use ctx.{method}()" for method, kind in _STEP_TYPES.items()},
+    **dict.fromkeys(("for_each", "while_loop", "race", "code", "task"), "write it in Python"),
+    **dict.fromkeys(("retry", "timeout", "try_catch"), "use ctx.with_policy() or Python"),
+}
+
+Policy = Mapping[str, Any]
+
+
+@dataclass
+class CallSite:
+    """One step that a function calls. Equal calls on different lines share a site."""
+
+    method: str  # the method of `ctx`
+    target: str  # the name of the step type
+    type: str  # `target`, or `task` for a Python step whose arguments are all passed on
+    data: dict[str, Any]
+    policy: Policy
+    constants: dict[str, Any]  # the arguments that are literals in `data`
+    fields: frozenset[str] | None  # the names of all arguments; None if any are accepted
+    id: str = field(default="", compare=False)
+    location: str = field(default="", compare=False)
+
+    def accepts(self, method: str, target: str, policy: Policy, arguments: Mapping[str, Any]) -> bool:
+        """Return whether the site's step would do exactly what this call asks for."""
+        return (
+            (method, target, policy) == (self.method, self.target, self.policy)
+            and (self.fields is None or self.fields == arguments.keys())
+            and (not self.constants or self.constants.items() <= arguments.items())
+        )
+
+
+class CallSites:
+    """The call sites of one workflow. Raises `WorkflowInvalid`."""
+
+    def __init__(self, declared: DeclaredWorkflow) -> None:
+        function = inspect.unwrap(declared.function)
+        assert isinstance(function, FunctionType)
+        self.own: Final = OwnFiles(function)
+        self.sources: Final = reachable_sources(function, self.own)
+        self.location: Final = (
+            f"{self.own.name_of(function.__code__.co_filename)}:{self.sources[0].node.lineno}"
+        )
+        self.all: Final[list[CallSite]] = []
+        self.by_line: Final[dict[tuple[str, int], list[CallSite]]] = {}
+        self._ids = {declared.name}
+        self._context_name = next(iter(inspect.signature(function).parameters))
+        self.timer: Final = self._add(_site("sleep", "delay", {"duration": UNKNOWN}, {}), self.location)
+        """The site of the event loop's timers, such as those of `asyncio.timeout`."""
+        calls = [
+            (source, node) for source in self.sources for node in source.walk() if isinstance(node, ast.Call)
+        ]
+        calls.sort(key=lambda each: (each[0].file, each[1].lineno, each[1].col_offset))
+        self._passed_on = [policy for source in self.sources for policy in self._policies_passed_on(source)]
+        for source, node in calls:
+            self._visit(source, node)
+
+    def _visit(self, source: FunctionSource, node: ast.Call) -> None:
+        if not source.is_method and (problem := problem_of_call(source.resolve(node.func), node)):
+            raise WorkflowInvalid(problem, source.file, node.lineno)
+        if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
+            return
+        for policy in self._policies_of(source, node.func.value):
+            for found in self._sites_of(source, node, node.func.attr, policy):
+                site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
+                for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
+                    self.by_line.setdefault((source.file, line), []).append(site)
+
+    def _add(self, site: CallSite, location: str) -> CallSite:
+        if site in self.all:
+            return self.all[self.all.index(site)]
+        named = site.constants.get({"signal": "name", "child": "workflow_id"}.get(site.method, ""))
+        base = site.target if site.method in ("call", "undo") else site.method
+        site.id = base = named[:100] if isinstance(named, str) and named.isprintable() and named else base
+        number = 1
+        while site.id in self._ids or (site.method == "undo" and undo_id(site) in self._ids):
+            number += 1
+            site.id = f"{base}_{number}"
+        self._ids.update([site.id, undo_id(site)] if site.method == "undo" else [site.id])
+        site.location = location
+        self.all.append(site)
+        return site
+
+    # ---- policies
+
+    def _policies_of(self, source: FunctionSource, receiver: ast.expr) -> list[Policy]:
+        """Return the policies that a receiver may have, or nothing if it is not a workflow context."""
+        if _is_with_policy(receiver):
+            assert isinstance(receiver, ast.Call)
+            assert isinstance(receiver.func, ast.Attribute)
+            own = _policy_of(source, receiver)
+            return [{**base, **own} for base in self._policies_of(source, receiver.func.value)]
+        name = receiver.id if isinstance(receiver, ast.Name) else getattr(receiver, "attr", "")
+        if source.resolve(receiver) is not UNKNOWN:
+            return []
+        assigned = [
+            _policy_of(source, value) for target, value in _assigned_policies(source) if target == name
+        ]
+        is_context = name == self._context_name or name.lower().endswith(("ctx", "context"))
+        is_context |= any(
+            isinstance(each, ast.arg) and each.arg == name and "WorkflowContext" in ast.dump(each)
+            for each in source.walk()
+        )
+        if not is_context:
+            return assigned
+        is_own = source is self.sources[0] and isinstance(receiver, ast.Name) and name == self._context_name
+        return [{}, *assigned, *(() if is_own else self._passed_on)]
+
+    @staticmethod
+    def _policies_passed_on(source: FunctionSource) -> Iterator[Policy]:
+        """Yield the policies of the contexts that a function may pass to other code."""
+        receivers = {each.value for each in source.walk() if isinstance(each, ast.Attribute)}
+        passed = {
+            each.id
+            for each in source.walk()
+            if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Load) and each not in receivers
+        }
+        local = {value for name, value in _assigned_policies(source) if name not in passed}
+        for each in source.walk():
+            if _is_with_policy(each) and each not in receivers and each not in local:
+                assert isinstance(each, ast.Call)
+                yield _policy_of(source, each)
+
+    # ---- arguments
+
+    def _sites_of(
+        self, source: FunctionSource, node: ast.Call, method: str, policy: Policy
+    ) -> Iterator[CallSite]:
+        first = node.args[0] if node.args else None
+        if method in ("call", "undo"):
+            yield from self._step_sites(source, node, method, policy)
+        elif method == "approval":
+            yield _site(method, "approval", _keywords(source, node, "an approval"), policy)
+        elif method == "signal":
+            first = first or next((each.value for each in node.keywords if each.arg == "name"), None)
+            yield _site(method, "wait_signal", {"name": _name(source, first)}, policy)
+        elif method == "child":
+            child = declaration_of(source.resolve(first)) if first else None
+            name = child.name if child else _name(source, first)
+            yield _site(method, "sub_workflow", {"workflow_id": name, "inputs": UNKNOWN}, policy)
+        else:
+            yield _site(
+                method, _STEP_TYPES[method], {"duration" if method == "sleep" else "inputs": UNKNOWN}, policy
+            )
+
+    def _step_sites(
+        self, source: FunctionSource, node: ast.Call, method: str, policy: Policy
+    ) -> Iterator[CallSite]:
+        step = source.constant(node.args[0]) if node.args else UNKNOWN
+        if step is UNKNOWN:  # It may be any of the user's steps.
+            for each in step_types.registered().values():
+                code = getattr(inspect.unwrap(each.function), "__code__", None)
+                if code is not None and code.co_filename in self.own and not _fixed_fields(each):
+                    yield _task_site(method, each, policy)
+            return
+        declared = step_declaration(step)
+        if declared is None and not isinstance(step, str):
+            advice = "use ctx.child()" if declaration_of(step) else "decorate it with @step_type"
+            raise WorkflowInvalid(
+                f"{ast.unparse(node.args[0])} is not a step; {advice}", source.file, node.lineno
+            )
+        if declared is None and step in _NOT_CALLABLE:
+            raise WorkflowInvalid(
+                f"a function cannot call a {step} step; {_NOT_CALLABLE[step]}", source.file, node.lineno
+            )
+        if declared is not None:
+            _check_arguments(source, node, declared)
+        if declared is not None and not _fixed_fields(declared):
+            yield _task_site(method, declared, policy)
+            return
+        name = step if declared is None else declared.name
+        if node.args[1:]:
+            raise WorkflowInvalid(f"pass the arguments of {name} by name", source.file, node.lineno)
+        arguments = _keywords(source, node, name)
+        if declared is not None:
+            arguments = {
+                key: value if key in _fixed_fields(declared) else UNKNOWN for key, value in arguments.items()
+            }
+        yield _site(method, name, arguments, policy)
+
+
+@cache
+def call_sites_of(declared: DeclaredWorkflow) -> CallSites:
+    """Return the call sites of a workflow. Call this only after its module has been imported."""
+    return CallSites(declared)
+
+
+def undo_id(site: CallSite) -> str:
+    """Return the ID of the step that registers the compensation of an `undo` site."""
+    return f"undo_{site.id}"
+
+
+def step_declaration(step: object) -> UserStepType | None:
+    """Return the declaration of a Python step, given its function or its name."""
+    known = step_types.registered()
+    if isinstance(step, str):
+        return known.get(step)
+    return next((each for each in known.values() if each.function is step), None)
+
+
+def with_seconds(value: Any) -> Any:
+    """Replace each `timedelta` with its seconds, which is how built-in steps and policies take durations."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, dict):
+        return {key: with_seconds(each) for key, each in value.items()}
+    return [with_seconds(each) for each in value] if isinstance(value, list | tuple) else value
+
+
+@cache
+def _fixed_fields(declared: UserStepType) -> frozenset[str]:
+    """Return the parameters that the engine accepts only as literals: the connection, and those that hold code."""
+    fields = describe_step(declared)["schema"]["properties"]
+    return frozenset(
+        name for name, each in fields.items() if "x-connection" in each or has_flag(each, "x-code")
+    )
+
+
+def _task_site(method: str, declared: UserStepType, policy: Policy) -> CallSite:
+    return CallSite(
+        method, declared.name, "task", {"step": declared.name, "args": "{{ item }}"}, policy, {}, None
+    )
+
+
+def _site(method: str, target: str, arguments: Mapping[str, Any], policy: Policy) -> CallSite:
+    data = {name: _as_data(value, f"item[{json.dumps(name)}]") for name, value in arguments.items()}
+    constants = {name: value for name, value in arguments.items() if _is_json(value)}
+    return CallSite(method, target, target, data, policy, constants, frozenset(arguments))
+
+
+def _as_data(value: Any, path: str) -> Any:
+    if value is UNKNOWN:
+        return f"{{{{ {path} }}}}"
+    if isinstance(value, dict):
+        return {key: _as_data(each, f"{path}[{json.dumps(key)}]") for key, each in value.items()}
+    return value
+
+
+def _is_json(value: Any) -> bool:
+    if type(value) is dict:
+        return all(type(key) is str and _is_json(each) for key, each in value.items())
+    if type(value) is list:
+        return all(map(_is_json, value))
+    return value is None or type(value) in (str, bool, int) or (type(value) is float and value - value == 0)
+
+
+def _argument(source: FunctionSource, node: ast.expr) -> Any:
+    """Return an argument's constant value, or `UNKNOWN`. Constant templates in a dictionary, such as secrets, stay."""
+    value = with_seconds(source.constant(node))
+    if _is_json(value):
+        return value
+    if isinstance(node, ast.Dict):
+        keys = [key and source.constant(key) for key in node.keys]
+        members = [_argument(source, each) for each in node.values]
+        if all(type(key) is str for key in keys) and "{{" in str(members):
+            return dict(zip(keys, members, strict=True))
+    return UNKNOWN
+
+
+def _name(source: FunctionSource, node: ast.expr | None) -> Any:
+    value = UNKNOWN if node is None else source.constant(node)
+    return value if type(value) is str and "{{" not in value else UNKNOWN
+
+
+def _keywords(source: FunctionSource, node: ast.Call, what: str) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for each in node.keywords:
+        value = _argument(source, each.value)
+        if each.arg is None and not isinstance(value, dict):
+            text = f"the names of the arguments of {what} must be known at deployment; list them instead of using **"
+            raise WorkflowInvalid(text, source.file, node.lineno)
+        found |= value if each.arg is None else {each.arg: value}
+    return found
+
+
+def _check_arguments(source: FunctionSource, node: ast.Call, declared: UserStepType) -> None:
+    if any(each.arg is None for each in node.keywords) or any(
+        isinstance(each, ast.Starred) for each in node.args
+    ):
+        return
+    try:
+        step_signature(declared).bind(*node.args[1:], **{each.arg or "": None for each in node.keywords})
+    except TypeError as error:
+        raise WorkflowInvalid(f"step {declared.name}: {error}", source.file, node.lineno) from None
+
+
+@cache
+def step_signature(declared: UserStepType) -> inspect.Signature:
+    """Return the signature of a step as a workflow calls it, without `ctx`."""
+    signature = inspect.signature(declared.function)
+    return signature.replace(
+        parameters=[each for each in signature.parameters.values() if each.name != "ctx"]
+    )
+
+
+def _is_with_policy(node: ast.AST) -> bool:
+    return (
+        isinstance(node, ast.Call)
+        and isinstance(node.func, ast.Attribute)
+        and node.func.attr == "with_policy"
+    )
+
+
+def _assigned_policies(source: FunctionSource) -> Iterator[tuple[str, ast.Call]]:
+    for each in source.walk():
+        if isinstance(each, ast.Assign | ast.AnnAssign) and isinstance(each.value, ast.Call):
+            target = each.targets[0] if isinstance(each, ast.Assign) else each.target
+            if isinstance(target, ast.Name) and _is_with_policy(each.value):
+                yield target.id, each.value
+
+
+def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
+    policy = _keywords(source, node, "a policy")
+    for name, value in policy.items():
+        if not _is_json(value):
+            text = (
+                f"the policy's {name} must be known at deployment; use a literal or a module-level constant. "
+                'To limit calls by one of their arguments, use a key such as "item.customer"'
+            )
+            raise WorkflowInvalid(text, source.file, node.lineno)
+        if name.startswith("undo"):
+            raise WorkflowInvalid(
+                "register a compensation with ctx.undo(), not in a policy", source.file, node.lineno
+            )
+    return policy

@@ -1,0 +1,229 @@
+"""`WorkflowContext`, the `ctx` parameter through which a workflow function reaches the outside world."""
+
+from __future__ import annotations
+
+import inspect
+import random
+import sys
+import uuid
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
+
+from thaiyyal.contract.invocation import Converter, converter_of_result, converter_of_type
+from thaiyyal.step_types import StepContext, StepFailed
+from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
+from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.function_run import FunctionRun, RestartRequested, stored_copy
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+_R_co = TypeVar("_R_co", covariant=True)
+_Call = Coroutine[Any, Any, _R]
+
+if TYPE_CHECKING:
+
+    class _TakesContext(Protocol[_R_co]):
+        """A step with a keyword parameter `ctx`, which `ParamSpec` cannot remove from a signature."""
+
+        def __call__(self, *args: Any, ctx: Any, **kwargs: Any) -> _R_co: ...
+
+
+@dataclass(frozen=True)
+class Decision:
+    """The outcome of an approval. `choice` is set instead of `approved` if the approval has `choices`."""
+
+    approved: bool = False
+    by: str | None = None
+    comment: str | None = None
+    timed_out: bool = False
+    choice: str | None = None
+    values: Mapping[str, Any] = field(default_factory=dict)
+    """The fields of the approval's form. With several approvers, `decisions` lists each one's response."""
+
+
+class _Done:
+    def __await__(self) -> Generator[None, None, None]:
+        yield from ()
+
+
+class WorkflowContext:
+    """The services of a workflow function. Every result is recorded, so a replay receives the same one."""
+
+    def __init__(self, run: FunctionRun, policy: Mapping[str, Any] | None = None) -> None:
+        self._run = run
+        self._policy = policy or {}
+
+    @property
+    def execution_id(self) -> str:
+        return self._run.execution_id
+
+    def with_policy(self, **policy: Any) -> WorkflowContext:
+        """Return a context whose calls have this step policy, such as `retry={"max_attempts": 3}` or `queue="gpu"`.
+
+        The values must be literals or module-level constants.
+        """
+        return WorkflowContext(self._run, {**self._policy, **with_seconds(policy)})
+
+    @overload
+    def call(self, step: str, /, **fields: Any) -> _Call[Any]: ...
+    @overload
+    def call(
+        self, step: Callable[Concatenate[StepContext, _P], _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _Call[_R]: ...
+    @overload
+    def call(self, step: Callable[_P, _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _Call[_R]: ...
+    @overload
+    def call(self, step: _TakesContext[_Call[_R]], /, *args: Any, **kwargs: Any) -> _Call[_R]: ...
+    @overload
+    def call(self, step: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _Call[_R]: ...
+    @overload
+    def call(self, step: _TakesContext[_R], /, *args: Any, **kwargs: Any) -> _Call[_R]: ...
+    def call(self, step: Any, /, *args: Any, **kwargs: Any) -> _Call[Any]:
+        """Run a step, and return its result. Raises `CallFailed` if the step fails.
+
+        `step` is a `@step_type` function, or the name of a built-in or integration step, such as `"http"`.
+        """
+        name, arguments, convert = _step_call(step, args, kwargs)
+        return self._await(self._prepare("call", name, arguments), convert)
+
+    @overload
+    def undo(self, step: str, /, **fields: Any) -> Awaitable[None]: ...
+    @overload
+    def undo(self, step: Callable[_P, Any], /, *args: _P.args, **kwargs: _P.kwargs) -> Awaitable[None]: ...
+    @overload
+    def undo(self, step: _TakesContext[Any], /, *args: Any, **kwargs: Any) -> Awaitable[None]: ...
+    def undo(self, step: Any, /, *args: Any, **kwargs: Any) -> Awaitable[None]:
+        """Register a compensation: a call that is made if the execution fails or is cancelled.
+
+        Compensations run after the function has ended, latest first. Awaiting the returned object is optional.
+        """
+        name, arguments, _ = _step_call(step, args, kwargs)
+        self._run.issue(*self._prepare("undo", name, arguments))
+        return _Done()
+
+    def sleep(self, duration: float | timedelta, /) -> _Call[None]:
+        """Wait for a number of seconds, or a `timedelta`. `asyncio.sleep` and `asyncio.timeout` are durable too."""
+        return self._run.sleep(with_seconds(duration), self._run.location_of(sys._getframe(1)))
+
+    @overload
+    def signal(self, name: str) -> _Call[Any]: ...
+    @overload
+    def signal(self, name: str, type: type[_R]) -> _Call[_R]: ...
+    def signal(self, name: str, type: Any = None) -> _Call[Any]:
+        """Wait for the next signal with this name, and return its payload, converted to `type` if that is given."""
+        convert = None if type is None else converter_of_type(type)
+        return self._await(self._prepare("signal", "wait_signal", {"name": name}), _field("payload", convert))
+
+    def approval(self, **fields: Any) -> _Call[Decision]:
+        """Wait for a person's decision. The fields are those of an `approval` step, such as `title` and `approvers`."""
+        return self._await(self._prepare("approval", "approval", with_seconds(fields)), _decision)
+
+    @overload
+    def child(self, workflow: str, /, **inputs: Any) -> _Call[Any]: ...
+    @overload
+    def child(
+        self, workflow: Callable[Concatenate[Any, _P], _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> _Call[_R]: ...
+    def child(self, workflow: Any, /, *args: Any, **kwargs: Any) -> _Call[Any]:
+        """Run the live version of another workflow, and return its result. Raises `CallFailed` if it fails.
+
+        `workflow` is a `@workflow` function, or the ID of any registered workflow, optionally with `@` and a version.
+        """
+        convert = None
+        if not isinstance(workflow, str):
+            if (declared := declaration_of(workflow)) is None:
+                raise TypeError(f"{workflow!r} is not a workflow; decorate it with @workflow")
+            kwargs = dict(list(_by_name(inspect.signature(workflow), (self, *args), kwargs).items())[1:])
+            workflow, convert = declared.name, converter_of_result(workflow)
+        elif args:
+            raise TypeError(f"pass the inputs of {workflow} by name")
+        arguments = {"workflow_id": workflow, "inputs": kwargs}
+        return self._await(self._prepare("child", "sub_workflow", arguments), _field("value", convert))
+
+    def restart(self, /, **inputs: Any) -> NoReturn:
+        """End this execution, and start a new one with an empty history. Inputs that are not given stay the same.
+
+        The function unwinds as for an exception, so its `finally` blocks run. Unread signals go to the new execution.
+        """
+        raise RestartRequested(*self._prepare("restart", "restart", {"inputs": self._run.inputs | inputs}))
+
+    def now(self) -> datetime:
+        """Return the time of the latest event, such as the end of a call, in UTC."""
+        return datetime.fromtimestamp(self._run.started_at + self._run.loop.now, UTC)
+
+    def random(self) -> random.Random:
+        """Return the execution's random number generator. It is predictable, so do not use it for secrets."""
+        return self._run.random
+
+    def uuid(self) -> uuid.UUID:
+        """Return a new UUID from the execution's random number generator."""
+        return uuid.UUID(int=self._run.random.getrandbits(128), version=4)
+
+    def log(self, message: str, /, **fields: Any) -> None:
+        """Write a line to the execution's log. A replay does not repeat it. `print` works too."""
+        self._run.report_log("log", str(message), fields)
+
+    def _prepare(
+        self, method: str, target: str, arguments: dict[str, Any]
+    ) -> tuple[CallSite, dict[str, Any], str]:
+        """Return the site, the stored arguments and the source line of the caller's call."""
+        frame, sites = sys._getframe(2), self._run.sites
+        self._run.check_running()
+        arguments = stored_copy(arguments, f"an argument of {target}")
+        file, line = frame.f_code.co_filename, frame.f_lineno
+        for site in sites.by_line.get((file, line), ()):
+            if site.accepts(method, target, self._policy, arguments):
+                return site, arguments, f"{sites.own.name_of(file)}:{line}"
+        raise StepFailed(
+            f"this call of {target} was not found when the workflow was deployed. Write it as ctx.{method}(…) in the "
+            "workflow function, or in a function or class that the workflow names. Its policy, the name of an "
+            "integration step, and module-level values among its arguments must be constant",
+            code="call_unknown",
+            retryable=False,
+        )
+
+    async def _await(self, call: tuple[CallSite, dict[str, Any], str], convert: Converter | None) -> Any:
+        result = await self._run.call(*call)
+        try:
+            return result if convert is None or result is None else convert(result)
+        except (TypeError, ValueError, ArithmeticError, AttributeError, StepFailed) as error:
+            text = f"the result of {call[0].id} does not have its declared type: {error}"
+            raise StepFailed(text, code="invalid_data", retryable=False) from None
+
+
+def _step_call(
+    step: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[str, dict[str, Any], Converter | None]:
+    """Return the name of a step, its arguments by name, and the converter of its result."""
+    declared = step_declaration(step)
+    if declared is not None:
+        arguments = _by_name(step_signature(declared), args, kwargs) if args else kwargs
+        return declared.name, arguments, converter_of_result(declared.function)
+    if not isinstance(step, str):
+        raise TypeError(f"{step!r} is not a step; decorate it with @step_type")
+    return step, with_seconds(kwargs), None
+
+
+def _by_name(signature: inspect.Signature, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+    signature.bind(*args, **kwargs)
+    names = [each.name for each in signature.parameters.values() if each.kind <= each.POSITIONAL_OR_KEYWORD]
+    if len(args) > len(names):
+        raise TypeError("a call cannot fill a `*` parameter; pass a list instead")
+    return dict(zip(names, args, strict=False)) | kwargs
+
+
+def _field(name: str, convert: Converter | None) -> Converter:
+    return lambda result: result[name] if convert is None or result[name] is None else convert(result[name])
+
+
+def _decision(result: dict[str, Any]) -> Decision:
+    known = {
+        name: result.pop(name)
+        for name in ("approved", "by", "comment", "timed_out", "choice")
+        if name in result
+    }
+    return Decision(
+        **known, values={name: each for name, each in result.items() if name not in ("path", "value")}
+    )

@@ -1,0 +1,447 @@
+"""Runs one workflow function: numbers its calls, passes events to it, and checks a replay against the history.
+
+The function runs until it is idle after each single event, so the way in which events are split into turns never
+matters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import heapq
+import math
+import random
+import reprlib
+import sys
+import traceback
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextvars import Context
+from dataclasses import dataclass
+from types import FrameType
+from typing import Any, Final
+
+from thaiyyal.contract.invocation import convert_inputs
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
+from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
+from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.errors import CallFailed, NondeterminismError
+from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.guards import Guards
+
+RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
+_TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
+_DISCARD_ROUNDS_MAX: Final = 10
+_LINES_MAX: Final = 40
+_preview: Final = reprlib.Repr()
+_preview.maxstring = _preview.maxother = 60
+_preview.maxdict = 8
+
+Log = Callable[[str, str, Mapping[str, Any]], None]
+"""Receives a log line as (stream, text, fields)."""
+
+
+class _Abandoned(BaseException):
+    """Unwinds the code of a function that must not continue. `except Exception` does not catch it."""
+
+
+class RestartRequested(BaseException):
+    """Unwinds a function that has called `ctx.restart`."""
+
+    def __init__(self, site: CallSite, arguments: dict[str, Any], location: str) -> None:
+        super().__init__()
+        self.call = site, arguments, location
+
+
+@dataclass(slots=True)
+class _OpenCall:
+    """A call whose event has not arrived. A cancelled one has no `waiter`."""
+
+    step: str
+    location: str
+    waiter: asyncio.Future[Any] | asyncio.TimerHandle | None
+
+
+class FunctionRun:
+    """A workflow function with its event loop. `request` is that of a turn without a session (turns.py)."""
+
+    is_over = False
+    printed: dict[str, str] | None = None
+    """With `is_over` and `report_log`, this lets a host treat the run as the destination of `print`."""
+
+    def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any]) -> None:
+        self.declared: Final = declared
+        self.sites: Final = call_sites_of(declared)
+        self.loop: Final = WorkflowLoop(self, self.sites.own)  # type: ignore[abstract]
+        self.context: Final = Context()
+        self.execution_id: Final[str] = request["execution_id"]
+        self.started_at: Final[float] = request["started_at"]
+        self.inputs: Final[dict[str, Any]] = request["inputs"]
+        self._seed: str = request["seed"]
+        self._random: random.Random | None = None
+        self._recorded: list[list[Any]] = request["calls"]
+        self._recorded_events: int = request["received"]
+        self._has_recorded_end: bool = request["has_ended"]
+        self.received = 0
+        self.calls = 0
+        self.open: Final[dict[int, _OpenCall]] = {}
+        self.new_calls: list[list[Any]] = []
+        self.new_cancellations: list[list[int]] = []
+        self._cancelled: set[int] = set()  # during a replay
+        self._timers: dict[int, int] = {}  # call numbers, by the identity of the timer
+        self._deadlines: list[tuple[float, int, asyncio.TimerHandle]] = []  # a heap
+        self._timer_location = ""
+        self.outcome = ""
+        self.result: Any = None
+        self.failure: StepFailed | None = None
+        self.failed_at = 0
+        self._mismatch = ""
+        self._is_abandoned = self._is_cancelled = self._has_returned = False
+        self._main: asyncio.Task[None] | None = None
+        self._log: Log | None = None
+
+    # ---- turns
+
+    def advance(
+        self, events: Iterable[list[Any]], log: Log, make_context: Callable[[FunctionRun], Any]
+    ) -> None:
+        """Start the function if necessary, and pass these events to it.
+
+        Raises `StepFailed` with the code `nondeterministic` if the function differs from its history.
+        """
+        self._log = log
+        with Guards(self.loop, self._interrupt) as guards:
+            if self._main is None:
+                self._main = self.loop.create_task(self._run(make_context(self)), context=self.context)
+                self._run_until_idle()
+            for kind, number, at, value in events:
+                guards.progress()
+                self.received += 1
+                self.loop.now = max(self.loop.now, at - self.started_at)
+                self._receive(kind, number, value)
+                self._run_until_idle()
+        self._log = None
+
+    def discard(self) -> None:
+        """Release the function. Its `finally` blocks run, but can make no call and write no log line."""
+        self._is_abandoned, self._log = True, None
+        self.loop.is_stopped = False
+        for _ in range(_DISCARD_ROUNDS_MAX):
+            if not self.loop.tasks or self.loop.is_stopped:
+                return
+            with Guards(self.loop, self._interrupt), contextlib.suppress(_Abandoned):
+                for task in self.loop.tasks:
+                    task.cancel()
+                self.loop.run_until_idle()
+
+    def _run_until_idle(self) -> None:
+        with contextlib.suppress(_Abandoned):
+            self.loop.run_until_idle()
+        if not self.outcome and not self._mismatch and not self.open:
+            text = (
+                "the function waits for something that can never happen, because none of its calls is running"
+            )
+            self._abandon(self._waiting_location(), text, "deadlock")
+        if self.outcome:
+            for number in list(self.open):
+                self.cancel(number)
+        if self.received <= self._recorded_events:
+            self._check_replay()
+        if self._mismatch:
+            raise StepFailed(self._mismatch, code="nondeterministic", retryable=False)
+
+    def _receive(self, kind: int, number: int, value: Any) -> None:
+        if kind == CANCELLATION:
+            if not self._has_returned and self._main is not None:
+                self._is_cancelled = self._main.cancel()
+            return
+        call = self.open.pop(number, None)
+        if call is None:
+            self._differs(self._waiting_location(), f"it has not made call {number + 1}", number)
+        elif call.waiter is None:
+            return
+        elif kind == STOPPED:
+            self._differs(
+                call.location, f"it still waits for call {number + 1}, which it had cancelled", number
+            )
+        elif isinstance(call.waiter, asyncio.Future):
+            if kind == RESULT:
+                call.waiter.set_result(value)
+            else:
+                call.waiter.set_exception(CallFailed(value["error"], call.location, self.received - 1))
+        elif kind == RESULT:
+            self._fire_timers(number, call.waiter)
+        else:
+            self._abandon(
+                call.location, f"the timer failed: {value['error']['message']}", value["error"]["code"]
+            )
+
+    # ---- calls
+
+    @property
+    def random(self) -> random.Random:
+        """The function's random number generator."""
+        self._random = self._random or random.Random(self._seed)  # noqa: S311 - it must replay
+        return self._random
+
+    def check_running(self) -> None:
+        """Raise unless the function may make a call now."""
+        if self._is_abandoned:
+            raise _Abandoned
+        if asyncio._get_running_loop() is not self.loop:
+            raise NondeterminismError("ctx works only in the tasks of its own workflow function")
+
+    def issue(self, site: CallSite, arguments: dict[str, Any], location: str) -> int:
+        """Number a call, and compare it with the history if it is not new."""
+        self.check_running()
+        step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
+        if number >= len(self._recorded):
+            self.new_calls.append([step, arguments, location, self.received])
+        elif (expected := self._recorded[number][:2]) != [step, arguments] and not _equal_with_nan(
+            expected, [step, arguments]
+        ):
+            self._differs(location, f"its call {number + 1} is now {_describe(step, arguments)}", number)
+            raise _Abandoned
+        self.calls += 1
+        return number
+
+    async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
+        """Make a call, and return its plain result. Cancelling the task cancels the call."""
+        number = self.issue(site, arguments, location)
+        future: asyncio.Future[Any] = asyncio.Future(loop=self.loop)
+        self.open[number] = _OpenCall(site.id, location, future)
+        try:
+            return await future
+        except asyncio.CancelledError:
+            self.cancel(number)
+            raise
+
+    def cancel(self, number: int) -> None:
+        """Cancel a call, unless it has ended."""
+        call = self.open.get(number)
+        if call is None or call.waiter is None:
+            return
+        call.waiter = None
+        if number < len(self._recorded) and self._recorded[number][3]:
+            self._cancelled.add(number)
+        else:
+            self.new_cancellations.append([number, self.received])
+
+    def location_of(self, frame: FrameType | None) -> str:
+        """Return the innermost line of the user's code in a stack, as `file:line`."""
+        while frame is not None and frame.f_code.co_filename not in self.sites.own:
+            frame = frame.f_back
+        if frame is None:
+            return self.sites.location
+        return f"{self.sites.own.name_of(frame.f_code.co_filename)}:{frame.f_lineno}"
+
+    def frames_of(self, task: asyncio.Task[Any]) -> Iterator[FrameType]:
+        """Yield the frames of the user's code in a suspended task, outermost first."""
+        awaited: Any = task.get_coro()
+        while (frame := getattr(awaited, "cr_frame", None)) is not None:
+            if frame.f_code.co_filename in self.sites.own:
+                yield frame
+            awaited = awaited.cr_await
+
+    def _waiting_location(self) -> str:
+        frames = [] if self._main is None else list(self.frames_of(self._main))
+        return self.location_of(frames[-1] if frames else None)
+
+    # ---- timers
+
+    async def sleep(self, seconds: float, location: str) -> None:
+        """Sleep like `asyncio.sleep`, for a caller that is no longer on the stack."""
+        self._timer_location = location if seconds > 0 else ""
+        await asyncio.sleep(seconds)
+
+    def start_timer(self, timer: asyncio.TimerHandle) -> None:
+        """Make a timer of the event loop durable, as a call."""
+        location, self._timer_location = self._timer_location or self.location_of(sys._getframe()), ""
+        seconds = timer.when() - self.loop.now
+        if seconds < _TIMER_S_MAX:
+            number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
+            self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
+            self._timers[id(timer)] = number
+            heapq.heappush(self._deadlines, (timer.when(), number, timer))
+
+    def cancel_timer(self, timer: asyncio.TimerHandle) -> None:
+        """Cancel the call of a timer that has not fired."""
+        if (number := self._timers.pop(id(timer), None)) is not None:
+            self.cancel(number)
+
+    def _fire_timers(self, number: int, timer: asyncio.TimerHandle) -> None:
+        """Fire a timer, after any earlier ones whose events are late, as they can be after an outage."""
+        del self._timers[id(timer)]
+        while self._deadlines and self._deadlines[0][:2] <= (timer.when(), number):
+            earlier = heapq.heappop(self._deadlines)[2]
+            if id(earlier) in self._timers:
+                self.cancel_timer(earlier)
+                self.loop.ready.append(earlier)
+                with contextlib.suppress(_Abandoned):
+                    self.loop.run_until_idle()
+        self.loop.ready.append(timer)
+
+    # ---- the function and its end
+
+    async def _run(self, ctx: Any) -> None:
+        """Run the function. Its remaining tasks are then cancelled and awaited, as in `asyncio.run`."""
+        error: BaseException | None = None
+        try:
+            inputs = convert_inputs(self.declared.function, self.inputs)
+            self.result = stored_copy(
+                await self.declared.function(ctx, **inputs), "the result of the function"
+            )
+        except BaseException as raised:
+            error = raised
+        self._has_returned, ended_at = True, self.received - 1
+        while not self._is_abandoned and (
+            others := [each for each in self.loop.tasks if each is not self._main]
+        ):
+            for task in others:
+                task.cancel()
+            await asyncio.gather(*others, return_exceptions=True)
+        restart = next((each for each in _causes(error) if isinstance(each, RestartRequested)), None)
+        if restart is not None and not self._is_cancelled and not self._is_abandoned:
+            try:
+                await self.call(
+                    *restart.call
+                )  # If the call succeeds, the execution ends without another turn.
+            except CallFailed as refused:
+                error = refused
+        if self._is_abandoned:
+            return
+        if error is None:
+            self.outcome = "completed"
+        elif self._is_cancelled and (restart is not None or isinstance(error, asyncio.CancelledError)):
+            self.outcome = "cancelled"
+        else:
+            self._fail(error, ended_at)
+
+    def _fail(self, error: BaseException, ended_at: int) -> None:
+        self.outcome = "failed"
+        self.failed_at = min(
+            [ended_at, *(each.event for each in _causes(error) if isinstance(each, CallFailed))]
+        )
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        frames = [
+            each for each in traceback.extract_tb(error.__traceback__) if each.filename in self.sites.own
+        ]
+        location = (
+            f"{self.sites.own.name_of(frames[-1].filename)}:{frames[-1].lineno}"
+            if frames
+            else self.sites.location
+        )
+        if isinstance(error, CallFailed):
+            location, code, text = error.location, error.code, f"step {error.step} failed: {error.message}"
+        elif isinstance(error, StepFailed):
+            code, text = error.code, error.message
+        else:
+            code = "forbidden_call" if isinstance(error, NondeterminismError) else "function_failed"
+            text = f"{type(error).__name__}: {error}".removesuffix(": ")
+            lines = [
+                "Traceback (most recent call last):\n",
+                *traceback.format_list(frames[-_LINES_MAX:]),
+                text,
+            ]
+            self.report_log("stderr", "".join(lines), {})
+        self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
+
+    def _abandon(self, location: str, text: str, code: str) -> None:
+        """Fail the function without running any more of its code."""
+        self._is_abandoned = self.loop.is_stopped = True
+        if not self.outcome:
+            self.outcome, self.failed_at = "failed", self.received - 1
+            self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
+
+    def _interrupt(self, frame: FrameType | None, limit: str) -> None:
+        location = self.location_of(frame)
+        if location == self.sites.location:
+            location = self._waiting_location()
+        text = (
+            f"the function ran for more than {limit} without waiting for a call; move slow work into a step"
+        )
+        self._abandon(location, text, "function_stuck")
+        while frame is not None and frame.f_code is not WorkflowLoop.run_until_idle.__code__:
+            frame = frame.f_back
+        if frame is not None:  # Otherwise the function has already been left.
+            raise _Abandoned
+
+    # ---- replay
+
+    def _check_replay(self) -> None:
+        """Compare the function with its history, after an event that an earlier turn has already passed on."""
+        if self.outcome and not self._has_recorded_end:
+            text = f"it now fails with {self.failure.message!r}" if self.failure else "it now ends early"
+            self._differs(self.sites.location, text, self.calls if self.calls < len(self._recorded) else None)
+        if self.received < self._recorded_events:
+            return
+        if self.calls < len(self._recorded):
+            self._differs(self._waiting_location(), f"it has not made call {self.calls + 1}", self.calls)
+        for number, recorded in enumerate(self._recorded):
+            if recorded[3] and number in self.open and number not in self._cancelled:
+                self._differs(
+                    self.open[number].location,
+                    f"it still waits for call {number + 1}, which it had cancelled",
+                    number,
+                )
+        self._recorded, self._cancelled = [], set()
+
+    def _differs(self, location: str, text: str, number: int | None) -> None:
+        if self._mismatch:
+            return
+        self._is_abandoned = self.loop.is_stopped = True
+        self._mismatch = f"{location}: the function is not deterministic, or its code has changed: {text}"
+        if number is not None and number < len(self._recorded):
+            step, arguments, recorded_at, _ = self._recorded[number]
+            self._mismatch += f", but the history has {_describe(step, arguments)} from {recorded_at}"
+
+    # ---- logs
+
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
+        """Write a log line, unless an earlier turn has already written it."""
+        if self._log is not None and self.received > self._recorded_events:
+            self._log(stream, text, fields)
+
+    def report_unhandled(self, context: dict[str, Any]) -> None:
+        """Log an exception that no task has handled."""
+        if not self._is_abandoned:
+            self.report_log("stderr", f"{context['message']}: {context.get('exception')!r}", {})
+
+
+def stored_copy(value: Any, what: str) -> Any:
+    """Return the value as the engine stores it, or raise `StepFailed`."""
+    try:
+        packed = pack(value)
+        packed.partition(b"\0")[0].decode()
+        return unpack(packed)
+    except (NotPlain, UnicodeError) as error:
+        reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
+        raise StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False) from None
+
+
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an exception, the members of its groups, and the exceptions that it was raised from."""
+    pending, seen = [error], set()
+    for each in pending:
+        if each is not None and id(each) not in seen:
+            seen.add(id(each))
+            yield each
+            pending += [each.__cause__, each.__context__]
+            pending += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+
+
+def _equal_with_nan(first: Any, second: Any) -> bool:
+    if isinstance(first, dict) and isinstance(second, dict):
+        return first.keys() == second.keys() and all(
+            _equal_with_nan(first[key], second[key]) for key in first
+        )
+    if isinstance(first, list) and isinstance(second, list):
+        return len(first) == len(second) and all(map(_equal_with_nan, first, second))
+    return bool(first == second) or all(
+        isinstance(each, float) and math.isnan(each) for each in (first, second)
+    )
+
+
+def _describe(step: str, arguments: Mapping[str, Any]) -> str:
+    return f"{step}({', '.join(f'{name}={_preview.repr(value)}' for name, value in arguments.items())})"

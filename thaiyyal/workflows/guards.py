@@ -1,0 +1,172 @@
+"""Rejects the common sources of nondeterminism in a workflow function, and interrupts a function that never yields.
+
+There is no sandbox. Direct calls are found in the source at deployment. While a function runs, the same calls fail if
+its own code makes them. Libraries may still read the clock, as `logging` does, but may not use the network.
+"""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import datetime
+import os
+import random
+import secrets
+import signal
+import sys
+import threading
+import time
+import uuid
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from functools import cache
+from types import FrameType
+from typing import Any, Final
+
+from thaiyyal.workflows.errors import NondeterminismError
+from thaiyyal.workflows.event_loop import WorkflowLoop
+
+busy_s_max: Final = 2.0
+"""The CPU time that a function may use between two events."""
+blocked_s_max: Final = 20.0
+"""The time for which a function may block between two events, for example on a lock."""
+_CHECK_EVERY_S: Final = 0.25
+_AGAIN_EVERY_S: Final = 0.001
+
+_RANDOM_FUNCTIONS: Final = [name for name in random.__all__ if name.islower()]
+_REPLACEMENTS: Final[dict[Any, dict[str, str]]] = {
+    time: dict.fromkeys(("time", "time_ns", "monotonic", "perf_counter"), "ctx.now()")
+    | {"sleep": "await ctx.sleep()"},
+    random: dict.fromkeys(_RANDOM_FUNCTIONS, "ctx.random()"),
+    uuid: dict.fromkeys(("uuid1", "uuid4"), "ctx.uuid()"),
+    os: {"urandom": "a step"},
+    secrets: dict.fromkeys(("choice", "randbelow", "token_bytes", "token_hex", "token_urlsafe"), "a step"),
+}
+_CLASS_REPLACEMENTS: Final[dict[Any, dict[str, str]]] = {
+    datetime.datetime: dict.fromkeys(("now", "utcnow", "today"), "ctx.now()"),
+    datetime.date: {"today": "ctx.now().date()"},
+}
+_IO_EVENTS: Final = dict.fromkeys(
+    ("socket.connect", "socket.getaddrinfo", "socket.gethostbyname", "socket.sendto"), "the network"
+) | dict.fromkeys(("subprocess.Popen", "os.system", "os.posix_spawn"), "processes")
+_ALARM: Final = int(signal.SIGALRM)
+_set_handler: Final = sys.modules["_signal"].signal  # `signal.signal` spends most of its time on enums.
+_running_loop: Final = asyncio._get_running_loop
+_as_completed: Final = asyncio.as_completed
+
+
+def _message(owner: Any, name: str, replacement: str) -> str:
+    return f"{owner.__name__}.{name}() would differ when the workflow is replayed; use {replacement}"
+
+
+def problem_of_call(function: Any, node: ast.Call) -> str:
+    """Return why a workflow must not call this function, or "" if it may."""
+    if function is random.SystemRandom or (function is random.Random and not node.args and not node.keywords):
+        return _message(random, function.__name__, "ctx.random()")
+    if function is _as_completed and isinstance(node.func, ast.Name):
+        return "write asyncio.as_completed(), so that its tasks start in the same order when the workflow is replayed"
+    for owner, replacements in (_REPLACEMENTS | _CLASS_REPLACEMENTS).items() if callable(function) else ():
+        for name, replacement in replacements.items():
+            if getattr(owner, name, None) == function:
+                return _message(owner, name, replacement)
+    return ""
+
+
+def _guarded(original: Callable[..., Any], message: str) -> Callable[..., Any]:
+    def guarded(*args: Any, **kwargs: Any) -> Any:
+        loop = _running_loop()
+        if type(loop) is WorkflowLoop and sys._getframe(1).f_code.co_filename in loop.own_files:
+            raise NondeterminismError(message)
+        return original(*args, **kwargs)
+
+    return guarded
+
+
+def _as_completed_in_order(awaitables: Iterable[Awaitable[Any]], **options: Any) -> Any:
+    """Replace `asyncio.as_completed`, which starts coroutines in the order of their memory addresses."""
+    return _as_completed([asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)], **options)
+
+
+def _audit(event: str, _: object) -> None:
+    if event in _IO_EVENTS and type(_running_loop()) is WorkflowLoop:
+        raise NondeterminismError(
+            f'a workflow function cannot use {_IO_EVENTS[event]}; use ctx.call() with a step, or with "http"'
+        )
+
+
+@cache
+def _patches() -> list[tuple[dict[str, Any], dict[str, Any]]]:
+    """Install the audit hook, and return the replacements for each module's namespace."""
+    sys.addaudithook(_audit)
+    return [(vars(asyncio), {"as_completed": _as_completed_in_order})] + [
+        (
+            vars(module),
+            {
+                name: _guarded(getattr(module, name), _message(module, name, use))
+                for name, use in each.items()
+            },
+        )
+        for module, each in _REPLACEMENTS.items()
+    ]
+
+
+class Guards:
+    """A context in which `loop` is the thread's running loop, and nondeterministic calls fail.
+
+    Call `progress` for each event. `interrupt` is called from a signal handler if that does not happen in time. It
+    receives the current frame and the limit, and must raise. Signals work only in the main thread.
+    """
+
+    def __init__(self, loop: WorkflowLoop, interrupt: Callable[[FrameType | None, str], None]) -> None:
+        self._loop, self._interrupt = loop, interrupt
+        self._since: tuple[float, float] | None = None
+
+    def progress(self) -> None:
+        """Restart the time limits."""
+        self._since = None
+
+    def __enter__(self) -> Guards:
+        self._outer_loop = outer = _running_loop()
+        self._outer_task = None if outer is None else asyncio.current_task(outer)
+        if self._outer_task is not None:
+            asyncio._leave_task(self._outer_task.get_loop(), self._outer_task)
+        asyncio._set_running_loop(self._loop)
+        self._generator_hooks = sys.get_asyncgen_hooks()
+        sys.set_asyncgen_hooks(None, self._close_generator)
+        self._originals = [(names, {name: names[name] for name in patch}) for names, patch in _patches()]
+        for names, patch in _patches():
+            names.update(patch)
+        self._handler = self._timer = None
+        if threading.current_thread() is threading.main_thread():
+            self._handler = _set_handler(_ALARM, self._check)
+            self._timer = signal.setitimer(signal.ITIMER_REAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._timer is not None:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            _set_handler(_ALARM, 0 if self._handler is None else self._handler)
+            if self._timer[0]:
+                signal.setitimer(signal.ITIMER_REAL, *self._timer)
+        for names, originals in self._originals:
+            names.update(originals)
+        sys.set_asyncgen_hooks(*self._generator_hooks)
+        asyncio._set_running_loop(self._outer_loop)
+        if self._outer_task is not None:
+            asyncio._enter_task(self._outer_task.get_loop(), self._outer_task)
+
+    def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
+        if _running_loop() is self._loop:
+            self._loop.create_task(generator.aclose())
+
+    def _check(self, _: int, frame: FrameType | None) -> None:
+        now = time.thread_time(), time.clock_gettime(time.CLOCK_MONOTONIC)
+        since = self._since = self._since or now
+        is_busy = now[0] - since[0] > busy_s_max
+        if not is_busy and now[1] - since[1] <= blocked_s_max:
+            return
+        signal.setitimer(
+            signal.ITIMER_REAL, _AGAIN_EVERY_S, _AGAIN_EVERY_S
+        )  # The function may catch the exception.
+        self._interrupt(
+            frame, f"{busy_s_max:g} seconds of CPU time" if is_busy else f"{blocked_s_max:g} seconds"
+        )

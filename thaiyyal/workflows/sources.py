@@ -1,0 +1,166 @@
+"""Finds the user's own code that a workflow function can reach, and resolves the names in it."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import contextlib
+import csv
+import inspect
+import linecache
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from datetime import timedelta
+from pathlib import Path
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+from thaiyyal import step_types
+from thaiyyal.workflows import declarations
+from thaiyyal.workflows.errors import WorkflowInvalid
+
+UNKNOWN: Final[Any] = object()
+"""The value of an expression that is known only when the function runs."""
+_THAIYYAL: Final = str(Path(__file__).parent.parent) + os.sep
+_CONTAINER_ITEMS_MAX: Final = 1000
+
+FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
+
+
+class OwnFiles:
+    """Distinguishes the files of a workflow's own package or project from those of libraries."""
+
+    def __init__(self, function: FunctionType) -> None:
+        file = Path(function.__code__.co_filename)
+        depth = function.__module__.count(".") + (file.name == "__init__.py")
+        root = file.parents[min(depth, len(file.parents) - 1)]
+        self._root = "" if root == Path() else os.path.join(root, "")
+        self._installed: set[str] | None = None
+        name = self.name_of(str(file))
+        for record in root.glob("*.dist-info/RECORD"):  # A package shares its folder with its dependencies.
+            names = {row[0] for row in csv.reader(record.read_text("utf-8").splitlines()) if row}
+            if name in names:
+                self._installed = names
+
+    def name_of(self, file: str) -> str:
+        """Return the path of a file within the package or project."""
+        return file.removeprefix(self._root)
+
+    def __contains__(self, file: Any) -> bool:
+        if not file.startswith(self._root) or file.startswith((_THAIYYAL, "<")):
+            return False
+        name = self.name_of(file)
+        if self._installed is not None:
+            return name in self._installed
+        return "site-packages" not in name and not os.path.isabs(name)
+
+
+class FunctionSource:
+    """The syntax tree of one function. `is_method` means that it was reached through its class, and may never run."""
+
+    def __init__(self, function: FunctionType, node: FunctionNode, *, is_method: bool) -> None:
+        self.function, self.node, self.is_method = function, node, is_method
+        self.file = function.__code__.co_filename
+        self._names = vars(builtins) | function.__globals__
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+            with contextlib.suppress(ValueError):  # The cell is empty.
+                self._names[name] = cell.cell_contents
+        for each in self.walk():
+            if isinstance(each, ast.Name) and not isinstance(each.ctx, ast.Load):
+                self._names.pop(each.id, None)
+            elif isinstance(each, ast.arg):
+                self._names.pop(each.arg, None)
+            elif isinstance(each, ast.alias):
+                self._names.pop((each.asname or each.name).partition(".")[0], None)
+            elif each is not node and isinstance(name := getattr(each, "name", ""), str):
+                self._names.pop(name, None)
+
+    def walk(self) -> Iterator[ast.AST]:
+        """Yield the nodes of the parameters and the body, including nested functions."""
+        body = self.node.body
+        for part in (self.node.args, *(body if isinstance(body, list) else [body])):
+            yield from ast.walk(part)
+
+    def resolve(self, node: ast.AST) -> Any:
+        """Return the object that a global name, or an attribute of a module or class, refers to, or `UNKNOWN`."""
+        if isinstance(node, ast.Name):
+            return self._names.get(node.id, UNKNOWN)
+        if isinstance(node, ast.Attribute) and isinstance(
+            owner := self.resolve(node.value), ModuleType | type
+        ):
+            return getattr(owner, node.attr, UNKNOWN)
+        return UNKNOWN
+
+    def constant(self, node: ast.expr) -> Any:
+        """Return the value of an expression that has only literals and global names, or `UNKNOWN`."""
+        for each in ast.walk(node):
+            if isinstance(each, ast.Name) and each.id not in self._names:
+                return UNKNOWN
+            if isinstance(each, ast.Call) and not any(
+                self.resolve(each.func) is kind for kind in (timedelta, dict)
+            ):
+                return UNKNOWN
+        try:
+            return eval(compile(ast.Expression(node), self.file, "eval"), dict(self._names))  # noqa: S307 - the module has already run
+        except Exception:
+            return UNKNOWN
+
+
+def reachable_sources(function: FunctionType, own: OwnFiles) -> list[FunctionSource]:
+    """Return the function, and the own functions and methods that it refers to, other than steps and workflows."""
+    seen: set[object] = {function, *(each.function for each in step_types.registered().values())}
+    seen.update(each.function for each in declarations.registered().values())
+    trees: dict[str, dict[int, FunctionNode]] = {}
+    found: list[FunctionSource] = []
+    pending = [(function, False)]
+    for current, is_method in pending:
+        code = current.__code__
+        if code.co_filename not in trees:
+            trees[code.co_filename] = _functions_by_line(code.co_filename)
+        node = trees[code.co_filename].get(code.co_firstlineno)
+        if node is None and current is function:
+            text = "the source code of the workflow cannot be read; define the function in a .py file"
+            raise WorkflowInvalid(text, code.co_filename, code.co_firstlineno)
+        if node is None:
+            continue
+        found.append(source := FunctionSource(current, node, is_method=is_method))
+        for each in source.walk():
+            for other, by_class in _functions_in(source.resolve(each)):
+                if other not in seen and (other := inspect.unwrap(other)) not in seen:
+                    seen.add(other)
+                    if isinstance(other, FunctionType) and other.__code__.co_filename in own:
+                        pending.append((other, is_method or by_class))
+    return found
+
+
+def source_text(file: str) -> str:
+    """Return the text of a Python file, or "" if it cannot be read."""
+    linecache.checkcache(file)
+    return "".join(linecache.getlines(file))
+
+
+def _functions_by_line(file: str) -> dict[int, FunctionNode]:
+    found: dict[int, FunctionNode] = {}
+    for node in ast.walk(ast.parse(source_text(file), file)):
+        if isinstance(node, FunctionNode):
+            found.setdefault(min(each.lineno for each in (node, *getattr(node, "decorator_list", ()))), node)
+    return found
+
+
+def _functions_in(value: object) -> Iterator[tuple[FunctionType, bool]]:
+    """Yield the functions that code can reach through this object, and whether each is a method."""
+    members: Iterable[object] = (value,)
+    if isinstance(value, dict | list | tuple) and len(value) <= _CONTAINER_ITEMS_MAX:
+        members = value.values() if isinstance(value, dict) else value
+    for member in members:
+        member = getattr(member, "__func__", member) if inspect.ismethod(member) else member
+        if isinstance(member, FunctionType):
+            yield member, False
+            continue
+        for base in (member if isinstance(member, type) else type(member)).__mro__:
+            if base.__module__.partition(".")[0] not in sys.stdlib_module_names:
+                for each in vars(base).values():
+                    method = each.__func__ if isinstance(each, staticmethod | classmethod) else each
+                    if isinstance(method, FunctionType):
+                        yield method, True

@@ -1,0 +1,109 @@
+"""Handles the turns of workflow functions, and keeps the suspended functions of one process.
+
+A *turn* passes new events to a function, and returns its new commands. The messages are plain JSON, and contain nothing
+that is specific to Python. Calls are numbered from 0, and times are Unix seconds.
+
+A request has these fields:
+
+- `execution_id`.
+- `session`: the value from the previous response, or null for a first turn or a replay.
+- `events`: `[kind, call, time, value]` for each new event, or for all events in a replay. The kinds are 0 for a result,
+  1 for a failure, 2 for a cancelled call that has stopped, and 3 for the cancellation of the execution.
+
+Without a session, it also has `inputs`, `seed`, `started_at`, and the history to compare the function with:
+
+- `calls`: `[step, arguments, location, is cancelled]` for each call so far.
+- `received`: the number of events that earlier turns have passed on, or -1 before the first turn.
+- `has_ended`: whether one of them has reported an outcome.
+
+The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
+commands, and none of its calls is running, the response is `{"result": …}` or a failure. Otherwise it has:
+
+- `session`, and `received`.
+- `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
+- `cancelled`: `[call, events received before]` for each newly cancelled call.
+- `outcome`, if the function has ended: `completed`, `cancelled`, or `failed` with the event `failed_at`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from thaiyyal.workflows.context import WorkflowContext
+from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.function_run import FunctionRun, Log
+
+sessions_max: Final = 2000
+"""The maximum number of suspended functions in one process. The one that has waited longest is discarded."""
+session_idle_s: Final = 60.0
+"""The time after which a waiting function is discarded. Its next turn is a replay."""
+
+
+class _Session(NamedTuple):
+    id: str
+    run: FunctionRun
+    used_at: float
+
+
+class TurnHandler:
+    """Runs turns. `prepare` is called with each new run, in the `contextvars` context of its function."""
+
+    def __init__(self, prepare: Callable[[FunctionRun], object] = lambda run: None) -> None:
+        self._prepare = prepare
+        self._sessions: dict[str, _Session] = {}  # by execution, least recently used first
+        self._session_ids = (
+            f"{prefix}{number}" for prefix in [os.urandom(6).hex()] for number in itertools.count()
+        )
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def handle(self, declared: DeclaredWorkflow, request: Mapping[str, Any], log: Log) -> dict[str, Any]:
+        """Return the response to a request. Raises `StepFailed` if the function has failed or does not replay."""
+        session = self._sessions.pop(request["execution_id"], None)
+        if session is not None and session.id != request["session"]:
+            session.run.discard()  # It may have run ahead in a turn that was lost.
+            session = None
+        if session is None and request["session"] is not None:
+            return {}
+        if session is None:
+            run = FunctionRun(declared, request)
+            run.context.run(self._prepare, run)
+        else:
+            run = session.run
+        knows_outcome = bool(run.outcome or request.get("has_ended"))
+        try:
+            run.advance(request["events"], log, WorkflowContext)
+            has_commands = run.new_calls or run.new_cancellations or run.open
+            if run.outcome == "completed" and not has_commands:
+                return {"result": run.result}
+            if run.failure is not None and knows_outcome and not has_commands:
+                raise run.failure
+        except BaseException:
+            run.discard()
+            raise
+        return self._suspend(run)
+
+    def _suspend(self, run: FunctionRun) -> dict[str, Any]:
+        session = self._sessions[run.execution_id] = _Session(next(self._session_ids), run, time.monotonic())
+        response = {
+            "session": session.id,
+            "received": run.received,
+            "first_call": run.calls - len(run.new_calls),
+            "calls": run.new_calls,
+            "cancelled": run.new_cancellations,
+        }
+        run.new_calls, run.new_cancellations = [], []
+        if len(self._sessions) > sessions_max:
+            self._sessions.pop(next(iter(self._sessions))).run.discard()
+        return response | {"outcome": run.outcome, "failed_at": run.failed_at} if run.outcome else response
+
+    def discard_idle(self, idle_s: float = session_idle_s) -> None:
+        """Discard the functions that have waited for at least this long."""
+        since = time.monotonic() - idle_s
+        for id in [id for id, session in self._sessions.items() if session.used_at <= since]:
+            self._sessions.pop(id).run.discard()
