@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
 
+from benchmarks.harness.code_workloads import CODE_WORKLOADS, deploy_code
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import post
 from benchmarks.harness.node_under_test import running_nodes
@@ -32,13 +34,17 @@ def _call(workload: Workload) -> Call:
     return Call(post("/v1/executions", start_body(workload, wait_s=wait_s)), workload.holds)
 
 
-def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
+def _start(
+    nodes: int, *, is_code: bool = False
+) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
     @asynccontextmanager
     async def start(_: Path, data: Path) -> AsyncIterator[RunningSystem]:
         slots = "auto" if nodes == 1 else "1"
         async with running_nodes(nodes=nodes, data_parent=data, slots=slots) as node:
             for workload in WORKLOADS.values():
                 await register(node, workload)
+            if is_code:
+                await deploy_code(node)
             groups = node.groups()
             yield RunningSystem(node.host, node.port, {"nodes": node.pids, "runners": groups["runners"]})
 
@@ -66,4 +72,15 @@ SYSTEMS = [
         start=_start(3),
         nodes=3,
     ),
+]
+SYSTEMS += [
+    replace(
+        each,
+        name=each.name.replace("thaiyyal", "thaiyyal-code"),
+        title="Thaiyyal Node, as code",
+        processes=f"{each.processes}, and {'1 host process' if each.nodes == 1 else 'a host process each'}",
+        calls={name: _call(workload) for name, workload in CODE_WORKLOADS.items()},
+        start=_start(each.nodes, is_code=True),
+    )
+    for each in SYSTEMS
 ]

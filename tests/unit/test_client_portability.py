@@ -109,6 +109,7 @@ def test_the_source_uses_only_declared_dependencies_and_portable_names(unpacked:
     allowed = {"thaiyyal", *sys.stdlib_module_names} - UNIX_MODULES
     allowed |= {Requirement(each).name for each in project_in(PROJECT)["dependencies"]}
     allowed |= {f"{module}.{name}" for module, names in PORTABLE.items() for name in names.split()}
+    allowed |= {"signal.ITIMER_REAL", "signal.setitimer"}  # They are used only where SIGALRM exists.
     assert used - allowed == {"fcntl", "os.getuid"}, "the next test covers the fallbacks of these two"
 
 

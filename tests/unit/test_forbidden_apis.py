@@ -36,8 +36,9 @@ def files_containing(texts: dict[str, str], *words: str) -> set[str]:
     }
 
 
-def test_eval_is_used_only_for_the_type_hints_of_loaded_steps() -> None:
-    assert files_containing(python(), "eval(", "exec(") == {"thaiyyal/contract/type_hints.py"}
+def test_eval_is_used_only_for_the_type_hints_and_constants_of_loaded_modules() -> None:
+    expected = {"thaiyyal/contract/type_hints.py", "thaiyyal/workflows/sources.py"}
+    assert files_containing(python(), "eval(", "exec(") == expected
     assert files_containing(console(), "eval(", "new Function(") == set()
 
 

@@ -48,9 +48,10 @@ _CLASS_REPLACEMENTS: Final[dict[Any, dict[str, str]]] = {
 _IO_EVENTS: Final = dict.fromkeys(
     ("socket.connect", "socket.getaddrinfo", "socket.gethostbyname", "socket.sendto"), "the network"
 ) | dict.fromkeys(("subprocess.Popen", "os.system", "os.posix_spawn"), "processes")
-_ALARM: Final = int(signal.SIGALRM)
+_ALARM: Final = int(getattr(signal, "SIGALRM", 0))  # Windows has none.
 _set_handler: Final = sys.modules["_signal"].signal  # `signal.signal` spends most of its time on enums.
 _running_loop: Final = asyncio._get_running_loop
+_monotonic: Final = time.monotonic
 _as_completed: Final = asyncio.as_completed
 
 
@@ -136,7 +137,7 @@ class Guards:
         for names, patch in _patches():
             names.update(patch)
         self._handler = self._timer = None
-        if threading.current_thread() is threading.main_thread():
+        if _ALARM and threading.current_thread() is threading.main_thread():
             self._handler = _set_handler(_ALARM, self._check)
             self._timer = signal.setitimer(signal.ITIMER_REAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
         return self
@@ -159,7 +160,7 @@ class Guards:
             self._loop.create_task(generator.aclose())
 
     def _check(self, _: int, frame: FrameType | None) -> None:
-        now = time.thread_time(), time.clock_gettime(time.CLOCK_MONOTONIC)
+        now = time.thread_time(), _monotonic()
         since = self._since = self._since or now
         is_busy = now[0] - since[0] > busy_s_max
         if not is_busy and now[1] - since[1] <= blocked_s_max:

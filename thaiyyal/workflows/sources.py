@@ -22,7 +22,7 @@ from thaiyyal.workflows.errors import WorkflowInvalid
 
 UNKNOWN: Final[Any] = object()
 """The value of an expression that is known only when the function runs."""
-_THAIYYAL: Final = str(Path(__file__).parent.parent) + os.sep
+_THAIYYAL: Final = os.path.join(Path(__file__).parent.parent, "")
 _CONTAINER_ITEMS_MAX: Final = 1000
 
 FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda

@@ -285,7 +285,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
     "code": StepTypeDoc(
         "Runs a workflow function, which calls the steps on the `call` port. `thaiyyal-node deploy` creates this step.",
         "function, python, durable execution, workflow as code",
-        StepExample({"function": "order"}, gives="r-7", when="The function returns \"r-7\"."),
+        StepExample({"function": "order"}, gives="r-7", when='The function returns "r-7".'),
         {"function": FieldDoc("The name of a workflow function in a deployed package.")},
         outside="Nothing directly. The steps that the function calls have their own effects.",
     ),

@@ -88,7 +88,7 @@ def test_an_order_waits_for_its_approval_and_its_signal(client):
     eventually(lambda: client.approvals.list()[1], what="the approval")
     client.signal(id, "approval:approval", {"approved": True})
     assert client.wait(id).final_output == "7:1200"
-    assert [line.text for line in client.logs(id)] == ["charged 7:1200"]
+    assert [line.text for line in eventually(lambda: client.logs(id), what="the log")] == ["charged 7:1200"]
 
 
 def test_an_http_error_has_its_status_and_a_limit_can_use_an_argument(client):

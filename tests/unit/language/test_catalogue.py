@@ -34,7 +34,8 @@ def test_documented_arguments_match_each_function() -> None:
 
 
 TYPES = {kind["name"]: kind for kind in describe_builtin_types()}
-AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"]]
+# A `code` step needs its package, so tests/features/code runs it.
+AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"] if name != "code"]
 DOUBLES = {"id": "body", "type": "expression", "data": {"expression": "input * 2"}}
 SIGNALS = {
     "approval": ("approval:it", {"approved": True, "limit": 100}),

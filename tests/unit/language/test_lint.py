@@ -192,7 +192,14 @@ ELSEWHERE = {
     "set_tags",
     "task",
 }  # need more than this process
-GUARDS_AND_LOOPS = {"retry", "timeout", "try_catch", "for_each", "while_loop"}  # level 2 refuses them alone
+GUARDS_AND_LOOPS = {
+    "retry",
+    "timeout",
+    "try_catch",
+    "for_each",
+    "while_loop",
+    "code",
+}  # level 2 refuses them alone
 
 
 @pytest.mark.parametrize(

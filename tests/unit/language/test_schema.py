@@ -110,7 +110,9 @@ def test_what_the_schema_refuses_the_loader_refuses_too(payload: Any) -> None:
     assert not loads(payload)
 
 
-@pytest.mark.parametrize("name", sorted(SHAPES))
+@pytest.mark.parametrize(
+    "name", sorted(SHAPES.keys() - {"code"})
+)  # A `code` step loads only with its package.
 def test_a_step_with_its_required_fields_fits_both(name: str) -> None:
     from tests.property.language.test_v2_payloads import FITTING
 
