@@ -11,13 +11,17 @@ of an object, whose properties may have these keywords:
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from collections.abc import Collection
+from typing import Any, Final, Literal, Protocol
 
 from msgspec import Struct
 
 from node.language.v2.steps.code import FUNCTION_PREFIX
 
 Schema = dict[str, Any]
+
+DEPLOYED_PREFIX: Final = "code-"
+"""Starts the name of a package that holds a file from `deploy`."""
 
 
 class StepTypeDescription(Struct, frozen=True, kw_only=True):
@@ -56,7 +60,10 @@ class TriggerTypeDescription(Struct, frozen=True, kw_only=True):
 
 
 class WorkflowDescription(Struct, frozen=True, kw_only=True):
-    """A workflow function. `definition` is the workflow to register for it, without the pin of its package."""
+    """A workflow function. `definition` is the workflow to register for it, without the pin of its package.
+
+    The cluster stores it without its `source`, which the wheel and the registered workflow already have.
+    """
 
     definition: dict[str, Any] = {}
 
@@ -81,3 +88,23 @@ class PackageDescription(Struct, frozen=True, kw_only=True):
     def pin(self) -> str:
         """Return `name==version`, which identifies this version everywhere."""
         return f"{self.name}=={self.version}"
+
+
+class PackageContents(Protocol):
+    """A package description, or the client's summary of one."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def workflows(self) -> Collection[str]: ...
+
+
+def has_private_steps(package: PackageContents) -> bool:
+    """Return whether the package is a deployed file, whose steps are visible only to the workflows that pin it."""
+    return bool(package.workflows) and package.name.startswith(DEPLOYED_PREFIX)
+
+
+def shared_names(package: PackageContents, kind: str) -> set[str]:
+    """Return the names of the `steps`, `connections` or `triggers` that a package offers to the whole cluster."""
+    return set() if kind == "steps" and has_private_steps(package) else set(getattr(package, kind))

@@ -16,7 +16,7 @@ from typing import Any, Final
 from node.language.definition import LoadError, ValidationIssue
 from node.language.loading.go_json import NumberText, fold_key, pairs_of
 from node.language.mocks.provided_results import TEST_RUN_TYPES
-from node.language.packages.descriptions import PackageDescription
+from node.language.packages.descriptions import PackageDescription, has_private_steps, shared_names
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
@@ -69,7 +69,8 @@ def select_packages(
     """Return the packages whose steps a parsed payload uses.
 
     Each has the version that the payload names, or else the newest one that has all its steps. A step type in `loaded`
-    stays with its module, unless its package is named or needed anyway. Raises `LoadError`.
+    stays with its module, unless its package is named or needed anyway. The names in a pinned package with workflow
+    functions are not looked up elsewhere. Raises `LoadError`.
     """
     used, declared = custom_step_types_in(tree), tree.get(KEY)
     offered = {FUNCTION_PREFIX + name for package in packages.values() for name in package.workflows}
@@ -81,14 +82,28 @@ def select_packages(
         else {}
     )
     needed: dict[str, set[str]] = {}
+    pinned = [packages.get(f"{name}=={version}") for name, (_, version) in named.items()]
+    owners = {
+        step: each.name for each in pinned if each and each.workflows for step in used & each.runnable.keys()
+    }
     for package in packages.values() if used else ():
-        if steps := used & package.runnable.keys():
+        if has_private_steps(package) and package.name not in named:
+            continue
+        if steps := {
+            each for each in used & package.runnable.keys() if owners.get(each, package.name) == package.name
+        }:
             needed.setdefault(package.name, set()).update(steps)
     chosen = [
         _select_version([each for each in packages.values() if each.name == name], steps, named.get(name))
         for name, steps in sorted(needed.items())
         if name in named or not steps.issubset(loaded)
     ]
+    for package in chosen:
+        for step in sorted(
+            each for each in package.steps.keys() & owners.keys() if owners[each] != package.name
+        ):
+            text = f"the workflow also uses {package.name}, which has its own step type {step}; rename yours"
+            raise _load_error(f"{KEY}.{owners[step]}", text)
     if chosen and declared is not None and not isinstance(declared, dict):
         raise _load_error(
             KEY,
@@ -141,8 +156,8 @@ def custom_step_types_in(tree: Mapping[str, Any]) -> set[str]:
 
 
 def step_names(packages: Packages) -> Iterable[str]:
-    """Yield the step type names of all package versions."""
-    return (name for package in packages.values() for name in package.steps)
+    """Yield the step type names of all package versions, except for private ones."""
+    return (name for package in packages.values() for name in shared_names(package, "steps"))
 
 
 def package_step_hint(step_type: str) -> str:

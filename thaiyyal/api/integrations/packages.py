@@ -39,7 +39,7 @@ class PackageOnNode:
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """One version of a package. `pin` is `name==version`. The fields after `nodes` are not set in lists."""
+    """One version of a package. `pin` is `name==version`. The fields that can be None are not set in lists."""
 
     pin: str
     name: str
@@ -59,6 +59,7 @@ class Package:
     needed_by: Sequence[Mapping[str, str]] | None = None
     needed_total: int | None = None
     lock: str | None = None
+    workflows: Sequence[str] = ()
 
     @property
     def lacking(self) -> dict[str, str]:

@@ -13,7 +13,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from node.coordinator.state.tables import Rows, Table
-from node.language.packages.descriptions import PackageDescription
+from node.language.packages.descriptions import PackageDescription, shared_names
 
 Kind = Literal["steps", "connections", "triggers"]
 KINDS: Final[tuple[Kind, ...]] = ("steps", "connections", "triggers")
@@ -81,7 +81,10 @@ class PackageCatalog(Mapping[str, PackageDescription]):
     @cached_property
     def _newest(self) -> dict[Kind, dict[str, PackageDescription]]:
         oldest_first = list(reversed(self._by_pin.values()))
-        return {kind: {name: each for each in oldest_first for name in getattr(each, kind)} for kind in KINDS}
+        return {
+            kind: {name: each for each in oldest_first for name in sorted(shared_names(each, kind))}
+            for kind in KINDS
+        }
 
 
 class StoredPackages(Rows[str, StoredPackage]):

@@ -7,7 +7,7 @@ import re
 from typing import Final
 
 from node.api.call import Call
-from node.language.packages.descriptions import PackageDescription, Schema
+from node.language.packages.descriptions import PackageDescription, Schema, WorkflowDescription
 from node.language.packages.step_data import code_fields
 
 _NAME: Final = re.compile(rb':\s{0,100}"([a-z][a-z0-9_.-]{0,127})"')
@@ -29,6 +29,7 @@ async def packages_for(call: Call, workflow: bytes) -> list[PackageDescription]:
             name=package.name,
             version=package.version,
             steps={name: each for name, each in package.steps.items() if name.encode() in words},
+            workflows=dict.fromkeys(package.workflows, WorkflowDescription()),
         )
         for package in installed.values()
     ]

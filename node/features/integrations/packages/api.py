@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS
-from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
+from node.api.requests.query_parameters import BooleanFlag, Cursor
 from node.api.requests.uploads import receive_to_file
 from node.api.responses.problems import invalid_query, invalid_value
 from node.api.router import Route
@@ -57,6 +57,7 @@ _FILE: Final = r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,220}\.whl"
 
 Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 Name = Annotated[str, Meta(min_length=1, max_length=200)]
+PackageLimit = Annotated[int, Meta(ge=1, le=packages_max), Doc("The maximum number of items per page.")]
 
 
 class WheelSent(Struct, frozen=True, forbid_unknown_fields=True):
@@ -85,7 +86,9 @@ class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @Route("GET /v1/packages", "listPackages", Permission.WORKFLOWS, problems=(400, 503), resource="Some")
-async def list_packages(call: Call, *, limit: Limit = packages_max, cursor: Cursor = None) -> PackagePage:
+async def list_packages(
+    call: Call, *, limit: PackageLimit = packages_max, cursor: Cursor = None
+) -> PackagePage:
     """List all package versions, sorted by name and then newest first."""
     catalog = call.node.catalog
     cursor = cursor or "0"

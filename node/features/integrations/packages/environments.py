@@ -1,4 +1,7 @@
-"""Tracks the cluster's packages on this node: which are unpacked, which are in progress, and which failed."""
+"""Tracks the cluster's packages on this node: which are unpacked, which are in progress, and which failed.
+
+Old versions of a package with code workflows can number in the hundreds, so they are unpacked only on first use.
+"""
 
 from __future__ import annotations
 
@@ -54,8 +57,10 @@ class PackageEnvironments:
         return (await self._catalog.row(pin)).described
 
     async def folder(self, pin: str) -> Path:
-        environment = self._start_if_due(await self._catalog.row(pin))
-        if environment.work is not None:
+        for _ in range(2):  # The first wait may be for a sync that only selects the wheels.
+            environment = self._start_if_due(await self._catalog.row(pin), is_needed=True)
+            if environment.work is None:
+                break
             await asyncio.wait([environment.work])
         if environment.problem or environment.path is None:
             raise PackageNotUnpacked(f"{pin} is not installed on this node: {environment.problem}")
@@ -81,9 +86,14 @@ class PackageEnvironments:
             for pin in self._by_pin.keys() - self._catalog.rows.keys():
                 await _stop(self._by_pin.pop(pin))
                 await self._forget(pin)
-            if works := [
-                work for row in self._catalog.rows.values() if (work := self._start_if_due(row).work)
-            ]:
+            newest = {each.name: each.pin for each in reversed(list(self._catalog.known.values()))}
+            environments = [
+                self._start_if_due(
+                    row, is_needed=not row.described.workflows or pin == newest[row.described.name]
+                )
+                for pin, row in self._catalog.rows.items()
+            ]
+            if works := [each.work for each in environments if each.work]:
                 await asyncio.wait(works, timeout=_REPORT_WITHIN_S)
             await self._remove_unused()
             return {pin: each.problem for pin, each in self._by_pin.items()}
@@ -99,29 +109,35 @@ class PackageEnvironments:
         if settled == {pin: row.revision for pin, row in self._catalog.rows.items()}:
             with contextlib.suppress(OSError):  # the next sync tries again
                 await self._folders.remove_all_except(
-                    {each.path for each in self._by_pin.values() if each.path}
+                    {path for each in self._by_pin.values() for path in self._folders.paths_for(each.wheels)}
                 )
 
-    def _start_if_due(self, row: StoredPackage) -> _Environment:
-        """Return the package's environment, after starting to unpack it if that is due."""
+    def _start_if_due(self, row: StoredPackage, *, is_needed: bool) -> _Environment:
+        """Return the package's environment, after starting to unpack it if that is due.
+
+        Without `is_needed`, the package counts as ready as soon as it has wheels for this machine.
+        """
         each = self._by_pin.setdefault(row.described.pin, _Environment())
         if each.work is not None:
             return each
-        if each.revision != row.revision or (not each.problem and each.path and not each.path.is_dir()):
+        is_missing = is_needed and not each.problem and each.path and not each.path.is_dir()
+        if each.revision != row.revision or is_missing:
             each.revision, each.problem, each.retry_at = row.revision, UNPACKING, 0.0
         if each.problem and each.retry_at <= self._loop.time():
-            each.work = self._loop.create_task(self._unpack(row, each), name="packages.unpack")
+            each.work = self._loop.create_task(self._unpack(row, each, is_needed), name="packages.unpack")
         return each
 
-    async def _unpack(self, row: StoredPackage, each: _Environment) -> None:
+    async def _unpack(self, row: StoredPackage, each: _Environment, is_needed: bool) -> None:
         pin = row.described.pin
         try:
             wheels = await asyncio.to_thread(_own_wheels, row)
             if each.path not in (None, self._folders.path_of(wheels)):
                 each.path = None
                 await self._forget(pin)
-            each.path, each.wheels, each.problem = await self._folders.ensure_unpacked(wheels), wheels, ""
-            log.info("package installed", extra={"event": "packages.ready", "package": pin})
+            if is_needed:
+                await self._folders.ensure_unpacked(wheels)
+                log.info("package installed", extra={"event": "packages.ready", "package": pin})
+            each.path, each.wheels, each.problem = self._folders.path_of(wheels), wheels, ""
         except ThaiyyalError as error:
             if each.problem != error.message:
                 log.warning(

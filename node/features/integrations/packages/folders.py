@@ -2,6 +2,9 @@
 
 A folder is named by a hash of its content and is renamed into place once complete. Anything else there is work in
 progress or left over from a crash.
+
+The libraries of a package are unpacked into a folder of their own, and hard-linked into its environment. Versions with
+the same libraries therefore share them.
 """
 
 from __future__ import annotations
@@ -54,6 +57,10 @@ class PackageFolders:
         digest = hashlib.sha256(content.encode()).hexdigest()[:16]
         return self.directory / f"{wheels[0].name}-{wheels[0].version}-{digest}"
 
+    def paths_for(self, wheels: Sequence[Wheel]) -> list[Path]:
+        """Return the environment folder, followed by the folder of its libraries if it has any."""
+        return [self.path_of(each) for each in (wheels, wheels[1:]) if each]
+
     @contextlib.contextmanager
     def reserved(self, path: Path) -> Iterator[None]:
         """Protect the path from removal for the duration of the block."""
@@ -91,16 +98,15 @@ class PackageFolders:
 
     async def ensure_unpacked(self, wheels: Sequence[Wheel]) -> Path:
         """Return the environment folder of the wheels, unpacking them if needed. Raises `ThaiyyalError`."""
-        path = self.path_of(wheels)
+        path, *libraries = self.paths_for(wheels)
         if path.is_dir():
             return path
         try:
-            async with self._slots, self.scratch() as scratch:
-                for wheel in wheels:
-                    await self._fetch_verified(wheel, scratch / wheel.file)
-                await self._unpack(scratch / "site", [scratch / wheel.file for wheel in wheels])
-                if not path.is_dir():
-                    (scratch / "site").rename(path)
+            async with self._slots:
+                with self.reserved(libraries[0] if libraries else path):
+                    if libraries and not libraries[0].is_dir():
+                        await self._create(libraries[0], wheels[1:])
+                    await self._create(path, wheels[:1], *libraries)
         except OSError as error:
             raise PackageNotUnpacked(
                 f"it cannot be written to the data directory ({error.strerror})"
@@ -125,6 +131,14 @@ class PackageFolders:
             "the log: free some disk space"
         )
 
+    async def _create(self, path: Path, wheels: Sequence[Wheel], *libraries: Path) -> None:
+        async with self.scratch() as scratch:
+            for wheel in wheels:
+                await self._fetch_verified(wheel, scratch / wheel.file)
+            await self._unpack(scratch / "site", [*(scratch / wheel.file for wheel in wheels), *libraries])
+            if not path.is_dir():  # noqa: ASYNC240 - the check and the rename must not be interleaved
+                (scratch / "site").rename(path)
+
     async def _fetch_verified(self, wheel: Wheel, path: Path) -> None:
         try:
             reason = (
@@ -138,9 +152,9 @@ class PackageFolders:
                 "`thaiyyal-node integrations add` with the same wheels repairs it"
             )
 
-    async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:
+    async def _unpack(self, folder: Path, sources: Sequence[Path]) -> None:
         reserve_bytes = self._payloads.settings.disk_reserve_bytes
-        command = module_command(f"{__package__}.unpack", folder, reserve_bytes, *wheels)
+        command = module_command(f"{__package__}.unpack", folder, reserve_bytes, *sources)
         try:
             status, stderr = await run_to_exit(command, unpack_s_max)
         except TimeoutError:

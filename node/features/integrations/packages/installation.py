@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.resources import StoredPackage, Wheel
 from node.coordinator.interface.scheduling import is_python
-from node.coordinator.interface.tables import encode
+from node.coordinator.interface.tables import encode, level_not_reached_error
 from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
+from node.feature_levels import LEVEL_0_23
 from node.features.integrations.packages.folders import PackageNotUnpacked
 from node.features.integrations.packages.machines import ClusterMachines, own_machine
 from node.features.integrations.packages.queries import AddPackageMutation
@@ -30,7 +31,7 @@ from node.features.integrations.packages.wheel_files import (
     read_wheel,
 )
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
-from node.language.packages.descriptions import PackageDescription
+from node.language.packages.descriptions import PackageDescription, has_private_steps
 from node.worker.hosts.interfaces import HostFailed
 
 if TYPE_CHECKING:
@@ -66,6 +67,11 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
         with service.folders.reserved(service.folders.path_of(here)):
             described = existing.described if existing else await _load_and_describe(service, here)
             _check_names(described, () if existing else call.node.step_types())
+            if described.workflows and service.node.level() < LEVEL_0_23:
+                assert service.node.coordinator is not None
+                raise level_not_reached_error(
+                    LEVEL_0_23, service.node.coordinator.state.membership.members.values()
+                )
             row = StoredPackage(
                 described, wheels, hashlib.sha256(encode(wheels)).hexdigest(), 0.0, call.caller.subject
             )
@@ -185,12 +191,14 @@ async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -
     except (HostFailed, PackageNotUnpacked) as error:
         text = f"{name}=={version} was not added, because it failed to load on {service.node.node_id}"
         raise invalid_package(f"{text}: {error.message}") from error
+    for each in described.workflows.values():
+        each.definition.pop("source", None)
     return replace(described, name=name, version=version)
 
 
 def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, Any]]) -> None:
     """Reject an empty package, and names that clash with built-in types or this node's `step_types`."""
-    if not (package.runnable or package.connections or package.triggers):
+    if not (package.runnable or package.connections or package.triggers or package.workflows):
         text = f"{package.pin} has no step, connection or trigger"
         raise invalid_package(
             f"{text}: its entry point {ENTRY_POINT_GROUP} must name the module that defines them"
@@ -199,7 +207,7 @@ def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, 
     for name in package.steps:
         if name == "task" or not (is_python(name, 1) and is_python(name, 2)):
             raise invalid_package(f"the step type {name} is built in: rename it, for example to mine.{name}")
-        if name in loaded:
+        if name in loaded and not has_private_steps(package):
             raise invalid_package(
                 f"the step type {name} is already loaded with --load: rename it, or stop loading that module"
             )

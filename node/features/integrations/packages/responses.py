@@ -109,6 +109,7 @@ class PackageResponse(Struct, frozen=True):
     steps: list[str]
     connections: list[str]
     triggers: list[str]
+    workflows: Annotated[list[str], Doc("The IDs of its code workflows.")]
     nodes: Sequence[PackageNodeStatus]
     details: Flattened[PackageDetails | None] = None
 
@@ -129,7 +130,7 @@ class PackageResponse(Struct, frozen=True):
             added_at=row.added_at,
             bytes=sum(each.size for each in row.wheels),
             nodes=nodes,
-            **{kind: sorted(getattr(package, kind)) for kind in KINDS},
+            **{kind: sorted(getattr(package, kind)) for kind in (*KINDS, "workflows")},
         )
 
 

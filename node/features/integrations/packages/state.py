@@ -22,11 +22,13 @@ from node.coordinator.interface.resources import (
 )
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import AuditDescription, Command, Refusal
-from node.feature_levels import PACKAGES_LEVEL
+from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.language.packages.descriptions import shared_names
 from node.tenants import name_of
 
-packages_max: Final = 200
+packages_max: Final = 1000
 """The limit on packages in a cluster, counting each version separately."""
+_PACKAGES_BEFORE_0_23: Final = 200
 package_bytes_max: Final = 512 * 1024 * 1024
 """The limit on the total size of one version's wheels, across all kinds of machine."""
 wheel_bytes_max: Final = 64 * 1024 * 1024
@@ -71,8 +73,9 @@ class AddPackage(Command, frozen=True, tag=330):
         existing = state.packages.get(pin)
         if (existing.revision if existing else "") not in (self.replaces, self.row.revision):
             raise Refusal("conflict", f"{pin} was added or deleted concurrently: add it again")
-        if existing is None and len(state.packages) >= packages_max:
-            text = f"the cluster has {packages_max} packages (limit: packages_max): delete an unused version"
+        limit = packages_max if state.level >= LEVEL_0_23 else min(packages_max, _PACKAGES_BEFORE_0_23)
+        if existing is None and len(state.packages) >= limit:
+            text = f"the cluster has {limit} packages (limit: packages_max): delete an unused version"
             raise Refusal("conflict", text)
         self._check_names(state)
         for wheel in self.row.wheels:
@@ -93,7 +96,7 @@ class AddPackage(Command, frozen=True, tag=330):
         for pin in sorted(state.packages):
             other = state.packages[pin].described
             for kind in KINDS if other.name != new.name else ():
-                if both := getattr(new, kind).keys() & getattr(other, kind).keys():
+                if both := shared_names(new, kind) & shared_names(other, kind):
                     text = f"the {_KIND_LABELS[kind]} {min(both)} belongs to {pin}"
                     raise Refusal("conflict", f"{text}: rename it in {new.name}, or delete that package")
 

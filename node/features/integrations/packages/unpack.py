@@ -1,4 +1,4 @@
-"""Unpacks and compiles wheels: `python -m … FOLDER RESERVE_BYTES WHEEL…`.
+"""Unpacks and compiles wheels: `python -m … FOLDER RESERVE_BYTES SOURCE…`.
 
 This runs in a subprocess because it takes seconds of CPU time. No code from the wheels is executed. On failure it
 prints one line to stderr and exits with ENOSPC if the disk is full, or with 2.
@@ -21,9 +21,13 @@ from installer.destinations import SchemeDictionaryDestination
 from installer.sources import WheelFile
 
 
-def unpack(folder: Path, reserve_bytes: int, wheels: Sequence[Path]) -> None:
-    """Install the wheels into a new folder and flush it to disk. Raises `ValueError` or `OSError`."""
+def unpack(folder: Path, reserve_bytes: int, sources: Sequence[Path]) -> None:
+    """Fill a new folder and flush it to disk. Raises `ValueError` or `OSError`.
+
+    A source is a wheel, or a folder of unpacked wheels whose files are linked.
+    """
     folder.mkdir()
+    wheels = [each for each in sources if not each.is_dir()]
     rest = {scheme: str(folder / ".data" / scheme) for scheme in ("scripts", "headers", "data")}
     places = {"purelib": str(folder), "platlib": str(folder), **rest}
     destination = SchemeDictionaryDestination(places, sys.executable, "posix", overwrite_existing=True)
@@ -39,8 +43,21 @@ def unpack(folder: Path, reserve_bytes: int, wheels: Sequence[Path]) -> None:
                 raise
             raise ValueError(f"{wheel.name} cannot be unpacked: {error}") from error
     compileall.compile_dir(folder, quiet=2)  # a module that does not compile fails on import
-    for path in (*folder.rglob("*"), folder):
+    written = [path for path in folder.rglob("*") if path.is_file()]
+    for each in filter(Path.is_dir, sources):
+        shutil.copytree(each, folder, copy_function=link, dirs_exist_ok=True)
+    for path in (*written, *folder.rglob("")):  # The empty pattern matches every directory.
         sync(path)
+
+
+def link(source: str, target: str) -> None:
+    """Hard-link a file unless the target exists, or copy it if the file system refuses the link."""
+    try:
+        os.link(source, target)
+    except FileExistsError:
+        pass
+    except OSError:
+        sync(Path(shutil.copy2(source, target)))
 
 
 def is_disk_full(error: Exception) -> bool:

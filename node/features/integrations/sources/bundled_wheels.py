@@ -38,11 +38,19 @@ def build_bundled_wheel(package: str, folder: Path) -> Path | None:
 
 
 def write_steps_wheel(
-    folder: Path, name: str, version: str, *, summary: str, files: Mapping[str, bytes], modules: Sequence[str]
+    folder: Path,
+    name: str,
+    version: str,
+    *,
+    summary: str,
+    files: Mapping[str, bytes],
+    modules: Sequence[str],
+    requirements: Sequence[str] = (),
 ) -> Path:
-    """Write a wheel without dependencies, whose `modules` define steps. The same arguments give the same bytes."""
+    """Write a wheel whose `modules` define steps. The same arguments give the same bytes."""
+    requires = "".join(f"Requires-Dist: {each}\n" for each in requirements)
     metadata = {
-        "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\nSummary: {summary}\n",
+        "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\nSummary: {summary}\n{requires}",
         "WHEEL": _WHEEL,
         "entry_points.txt": "[thaiyyal.steps]\n" + "".join(f"{each} = {each}\n" for each in modules),
     }
