@@ -48,6 +48,12 @@ class InvalidDocumentFile(exits.Stop):
 
 def read_workflow_file(path: str) -> WorkflowSource:
     """Read a workflow from a file, or from standard input for `-`. Anything but an object ends the command."""
+    if path.endswith(".py"):
+        raise exits.Stop(
+            f"{path} is a Python file, but this needs JSON or YAML. Register its workflows with `thaiyyal-node deploy "
+            f"{path}` (in a project, `apply` or `dev`), and then use their IDs, as in `thaiyyal-node run --id ID`",
+            exits.USAGE,
+        )
     return read_object(path, "a workflow is a JSON object")
 
 

@@ -20,6 +20,7 @@ from node.language.definition import Definition
 from node.language.errors import StepFailed
 from node.language.packages.pins import Packages
 from node.language.steps.base import Step
+from node.language.v2.steps.code import CODE
 from node.language.values import Value
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
 from node.worker.hosts.process import HostProcess
@@ -52,7 +53,11 @@ class LocalHosts:
             await host.wait_until_loaded()
 
     async def __call__(self, step: Step, inputs: Sequence[Value]) -> Value:
-        pin, own = self._definition.package_of(step), self._definition.parameters_of(step)
+        # The data of a `code` step is the request of a turn, which does not name the function.
+        declared = (
+            next(each for each in self._definition.steps if each.id == step.id) if step.type == CODE else step
+        )
+        pin, own = self._definition.package_of(declared), self._definition.parameters_of(declared)
         assert own is not None
         name, parameters = own
         connection = None

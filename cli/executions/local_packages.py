@@ -1,27 +1,28 @@
-"""Provides the packages that need no cluster: the bundled integrations, and the Python steps of the current project."""
+"""Provides the packages that need no cluster: the bundled integrations, and the Python code of a project or file."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
-import sys
 import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from difflib import get_close_matches
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from cli.common import exits
-from cli.project.layout import Project
-from cli.ui.output import note, strip_control_chars
+from cli.project.layout import Project, find_project
+from cli.project.python_files import StepsInvalid, read_file
+from cli.ui.output import strip_control_chars
 from node.features.integrations.sources import bundled
 from node.language.packages.pins import NO_PACKAGES, Packages, custom_step_types_in, declared_pins_in
 
 if TYPE_CHECKING:
-    from cli.project.steps_package import ProjectSteps
+    from cli.project.steps_package import CodePackage
+    from cli.workflows.folder_files import WorkflowFile
 
 _PROJECT_VERSION: Final = "0"
 
@@ -31,6 +32,29 @@ class LocalPackages:
 
     def __init__(self, project: Project | None) -> None:
         self._project = project
+
+    def workflows_in(self, path: Path) -> dict[str, WorkflowFile]:
+        """Return the workflows of a Python file by ID. This object then provides that file's package."""
+        from cli.project.code_workflows import add_code_workflows
+        from cli.project.scripts import script_packages
+        from cli.workflows.diff_and_merge import with_packages
+        from cli.workflows.folder_files import WorkflowFolder
+
+        folder, self._project = WorkflowFolder(path.parent), find_project(path)
+        with _reporting_invalid_steps():
+            read_file(path)
+            if self._project is None or not Path(os.path.abspath(path)).is_relative_to(
+                self._project.workflows
+            ):
+                self._steps = script_packages([path])[0]
+            add_code_workflows(folder, [self._steps] if self._steps else [], {})
+            found = {id: file for id, file in folder.files.items() if file.path.samefile(path)}
+            if folder.problems or not found:
+                raise StepsInvalid(*folder.problems or [f"{path}: this file declares no workflow"])
+        return {
+            id: replace(file, tree=with_packages(file.tree, {file.package: _PROJECT_VERSION}))
+            for id, file in found.items()
+        }
 
     def descriptions_for(self, workflow: str, loaded: Collection[str]) -> Packages:
         """Return the packages to load a workflow with. `loaded` names the step types from `--load`.
@@ -71,28 +95,36 @@ class LocalPackages:
         integration = bundled.for_package(pin)
         try:
             if integration is not None:
-                return _cached_environment(integration, scratch)
+                from cli.integrations.local_environments import cached_environment
+                from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
+
+                wheel = build_bundled_wheel(pin, scratch)
+                assert wheel is not None
+                name = integration.name
+                return cached_environment(wheel, f"{name}-{integration.version}", f"the {name} integration")
             import zipfile
 
-            from cli.project.steps_package import build_wheel
+            from cli.project.steps_package import build_wheel, local_libraries
 
             assert self._steps is not None
-            with zipfile.ZipFile(build_wheel(self._steps, _PROJECT_VERSION, scratch)) as wheel:
-                wheel.extractall(scratch / "project")
+            with zipfile.ZipFile(build_wheel(self._steps, _PROJECT_VERSION, scratch)) as archive:
+                archive.extractall(scratch / "project")
+            (scratch / "project" / "libraries.pth").write_text(local_libraries(self._steps))
             return scratch / "project"
         except (OSError, ValueError) as error:
             text = f"cannot install {pin}: {error}. To use another cache folder, set THAIYYAL_CACHE"
             raise exits.Stop(strip_control_chars(text), exits.NOT_OK) from None
 
     @cached_property
-    def _steps(self) -> ProjectSteps | None:
+    def _steps(self) -> CodePackage | None:
         if self._project is None:
             return None
         from cli.project.config import read_config
         from cli.project.steps_package import read_steps
 
+        project = Project(Path(os.path.relpath(self._project.root)))
         with _reporting_invalid_steps():
-            return read_steps(self._project, read_config(self._project).name)
+            return read_steps(project, read_config(project).name)
 
 
 def unavailable_pin_message(workflow: str, path: str) -> str:
@@ -109,50 +141,7 @@ def unavailable_pin_message(workflow: str, path: str) -> str:
 
 @contextmanager
 def _reporting_invalid_steps() -> Iterator[None]:
-    from cli.project.steps_package import StepsInvalid
-
     try:
         yield
     except StepsInvalid as error:
         raise exits.Stop(strip_control_chars("\n".join(error.args)), exits.NOT_OK) from None
-
-
-def _cached_environment(integration: bundled.BundledIntegration, scratch: Path) -> Path:
-    """Return the integration's folder in the cache, which is filled on first use. Raises `OSError` or `ValueError`."""
-    from node.features.integrations.packages.machines import own_machine
-    from node.features.integrations.sources.bundled_wheels import build_bundled_wheel
-
-    wheel, machine = build_bundled_wheel(integration.pin, scratch), own_machine()
-    assert wheel is not None
-    digest = hashlib.sha256(
-        f"{sys.implementation.cache_tag} {machine.platform}".encode() + wheel.read_bytes()
-    )
-    folder = _cache_folder() / f"{integration.name}-{integration.version}-{digest.hexdigest()[:16]}"
-    if folder.is_dir():
-        return folder
-    from cli.integrations.package_upload import using_index
-    from node.features.integrations.packages.unpack import unpack
-    from node.features.integrations.sources.package_wheels import WheelCollector
-
-    note(f"installing the {integration.name} integration into {folder.parent}")
-    for each in reversed(
-        folder.parents
-    ):  # The single-file executable rejects a cache that others can modify.
-        each.mkdir(0o755, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".", dir=folder.parent) as work:
-        with using_index(Path(work)) as index:
-            collector = WheelCollector(str(wheel), index, folders=(), lock=None)
-            wheels = collector.wheels([machine], stored_pins={}, partial=False)
-        unpack(Path(work, "site"), 0, list(wheels))
-        try:
-            Path(work, "site").rename(folder)
-        except OSError:
-            if not folder.is_dir():  # Otherwise, a concurrent run has installed it.
-                raise
-    return folder
-
-
-def _cache_folder() -> Path:
-    """Return the folder for installed integrations, following the variables of the single-file executable."""
-    user_cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return Path(os.environ.get("THAIYYAL_CACHE") or f"{user_cache}/thaiyyal-node", "integrations").absolute()

@@ -82,13 +82,14 @@ def run_locally(
     allow_http: bool | None,
     allow_localhost: bool | None,
     proxies: Proxies,
+    local_packages: LocalPackages | None = None,
 ) -> Execution:
     """Run a workflow to completion without a node. An invalid workflow ends the command.
 
     For `allow_http` and `allow_localhost`, None means off, or the setting of `dev` in a project.
     """
     project, user_types = find_project(), load_user_types(modules)
-    local_packages = LocalPackages(project)
+    local_packages = local_packages or LocalPackages(project)
     packages = local_packages.descriptions_for(text, user_types)
     inputs = None if inputs is None else msgspec_json.decode(files.to_json(inputs))
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -88,18 +88,24 @@ def add_package(
 
 async def add_integration(client: Client, name: str) -> Package:
     """Add the bundled integration with this short name, such as `sqlite`. Raises `Stop` or a client error."""
+    package = bundled.integrations()[name].package
+    return await resolve_and_add(client, f"{package}>=0", package, await _stored_pins(client, package))
+
+
+async def resolve_and_add(
+    client: Client, source: str, package: str, stored_pins: Mapping[str, Sequence[str]]
+) -> Package:
+    """Add a requirement or a wheel with its dependencies. `stored_pins` is as for `WheelCollector.wheels`."""
     import msgspec
 
     from node.features.integrations.packages.machines import MachineKind
     from node.features.integrations.sources.package_wheels import WheelCollector
 
-    package = bundled.integrations()[name].package
     machines = msgspec.convert((await client.packages.machines())["machines"], list[MachineKind])
-    stored_pins = await _stored_pins(client, package)
 
     def collect(scratch: Path) -> dict[Path, list[str]]:
         with using_index(scratch) as index:
-            collector = WheelCollector(f"{package}>=0", index, folders=(), lock=None)
+            collector = WheelCollector(source, index, folders=(), lock=None)
             return collector.wheels(machines, stored_pins=stored_pins, partial=False)
 
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:

@@ -6,7 +6,10 @@
     dev_lock.py     tells other commands where the project's development node listens
     files.py        reads a project; config.py reads its thaiyyal.toml
     plan.py         compares a project with a cluster, for `plan` and `apply` (cli/workflows/)
-    packages.py     plans integrations and steps; steps_package.py and describe_steps.py package the steps
+    packages.py     plans integrations and steps; steps_package.py and describe_steps.py package the code
+    python_files.py finds the local modules that code imports; dependencies.py reads its libraries
+    code_workflows.py  turns workflow functions into definitions to register
+    scripts.py      reads the Python files that `deploy` gets outside a project
     sync.py         applies the valid files for `dev`
 
 `dev`, which runs a project on this machine, is in cli/server/.

@@ -1,33 +1,41 @@
-"""Imports a project's Python steps in a process of their own, and writes their description as JSON.
+"""Imports Python steps and workflows in a process of their own, and writes their description as JSON.
 
-Usage: `python -I -S describe_steps.py THAIYYAL_INIT FOLDER OUTPUT MODULE...`. As in a package host, the steps can
-import only the standard library, `thaiyyal` and the modules in FOLDER.
+Usage: `python -I -S describe_steps.py THAIYYAL_INIT FOLDER LIBRARIES ADVICE OUTPUT MODULE...`. As in a package host,
+the code can import only the standard library, `thaiyyal`, and the modules in FOLDER and LIBRARIES, which may be empty.
+ADVICE says how to declare a library that is missing.
 """
 
+import ast
+import glob
 import importlib.util
 import json
 import os
+import site
 import sys
 import traceback
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 
-def main(thaiyyal_init: str, folder: str, output: str, *modules: str) -> None:
+def main(thaiyyal_init: str, folder: str, libraries: str, advice: str, output: str, *modules: str) -> None:
     spec = importlib.util.spec_from_file_location("thaiyyal", thaiyyal_init)
     assert spec is not None
     assert spec.loader is not None
     sys.modules["thaiyyal"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(sys.modules["thaiyyal"])
-    sys.path.append(folder)
+    for each in filter(None, (folder, libraries)):
+        site.addsitedir(each)
     with open(output, "w", encoding="utf-8") as file:
-        json.dump(_describe(folder, modules), file)
+        json.dump(_describe(folder, advice, modules), file)
     os._exit(0)  # A module may have started threads.
 
 
-def _describe(folder: str, modules: tuple[str, ...]) -> dict[str, Any]:
+def _describe(folder: str, advice: str, modules: tuple[str, ...]) -> dict[str, Any]:
     """Return the description, or `errors`: the file, line and message of each."""
     from thaiyyal.contract.introspection import describe_all
     from thaiyyal.step_types import StepTypeError, registered
+    from thaiyyal.workflows.errors import WorkflowInvalid
 
     errors = []
     for module in modules:
@@ -43,29 +51,48 @@ def _describe(folder: str, modules: tuple[str, ...]) -> dict[str, Any]:
                 places.append((error.filename or "", error.lineno or 1))
                 text = error.msg
             place = [each for each in places if each[0].startswith(folder)][-1]
-            errors.append((*place, f"{type(error).__name__}: {text}{_import_hint(folder, error)}"))
-    if errors:
+            errors.append(
+                (*place, f"{type(error).__name__}: {text}{_import_hint(place[0], folder, advice, error)}")
+            )
+    if errors := errors or list(_missing_in_functions(folder, advice)):
         return {"errors": errors}
     try:
         return describe_all()
+    except WorkflowInvalid as error:
+        return {"errors": [(error.file, error.line, error.text)]}
     except StepTypeError as error:
         words = str(error).replace(":", " ").split()
         codes = [
             getattr(step.function, "__code__", None) for name, step in registered().items() if name in words
         ]
         places = [(code.co_filename, code.co_firstlineno) for code in codes if code]
-        return {"errors": [(*next(iter(places), (f"{folder}/steps", 0)), str(error))]}
+        return {"errors": [(*next(iter(places), ("", 0)), str(error))]}
 
 
-def _import_hint(folder: str, error: BaseException) -> str:
-    if not isinstance(error, ModuleNotFoundError) or (error.name or "").startswith("steps."):
+def _missing_in_functions(folder: str, advice: str) -> Iterator[tuple[str, int, str]]:
+    """Yield an error for each unconditional import in a function that would fail when the function is called."""
+    for file in sorted(glob.glob(f"{glob.escape(folder)}/**/*.py", recursive=True)):
+        if file.startswith(f"{folder}/steps/"):  # All its files are uploaded, whether or not they are used.
+            continue
+        nodes: Iterator[ast.AST] = iter(())
+        with suppress(SyntaxError, ValueError), open(file, "rb") as source:
+            nodes = ast.walk(ast.parse(source.read()))
+        functions = (each for each in nodes if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef))
+        for node in (statement for each in functions for statement in each.body):
+            names = [each.name for each in node.names] if isinstance(node, ast.Import) else []
+            names += [node.module or ""] if isinstance(node, ast.ImportFrom) and not node.level else []
+            for name in (each.partition(".")[0] for each in names):
+                if name not in sys.stdlib_module_names and importlib.util.find_spec(name) is None:
+                    yield file, node.lineno, f"No module named {name!r}; {advice}"
+
+
+def _import_hint(file: str, folder: str, advice: str, error: BaseException) -> str:
+    if not isinstance(error, ModuleNotFoundError) or "." in (error.name or "."):
         return ""
-    if any(os.path.exists(f"{folder}/steps/{error.name}{ending}") for ending in ("", ".py")):
-        return f"; import it as steps.{error.name}"
-    return (
-        "; the steps of a project can import only the standard library, thaiyyal and each other. "
-        "To use a library, move the step into an integration: thaiyyal-node integrations create NAME"
-    )
+    for parent in (f"{folder}/steps", os.path.dirname(file)):
+        if any(os.path.exists(f"{parent}/{error.name}{ending}") for ending in ("", ".py")):
+            return f"; import it as {os.path.relpath(parent, folder).replace('/', '.')}.{error.name}"
+    return f"; {advice}"
 
 
 if __name__ == "__main__":

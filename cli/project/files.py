@@ -16,9 +16,11 @@ from msgspec.structs import replace
 
 from cli.common import exits
 from cli.common.files import print_source_warnings, read_object, read_text
+from cli.project.code_workflows import add_code_workflows
 from cli.project.config import ProjectConfig, read_config, unknown_key_message
 from cli.project.layout import Project, document_files
-from cli.project.steps_package import ProjectSteps, StepsInvalid, read_steps
+from cli.project.python_files import StepsInvalid
+from cli.project.steps_package import CodePackage, read_steps, workflow_modules
 from cli.triggers.calendar_builder import make_calendar
 from cli.workflows.definition_files import form_of
 from cli.workflows.folder_files import WorkflowFolder, read_folder
@@ -91,15 +93,20 @@ class RulesFile:
 
 @dataclass(slots=True)
 class ProjectFiles:
-    """The valid files of a project. `invalid` has the titles of the other resources, such as `calendar office`."""
+    """The valid files of a project. `invalid` has the titles of the other resources, such as `calendar office`.
+
+    `deploy` uses this class for files outside a project. They have `scripts` instead of `steps`.
+    """
 
     project: Project
     config: ProjectConfig
     workflows: WorkflowFolder
-    steps: ProjectSteps | None = None
+    steps: CodePackage | None = None
+    scripts: list[CodePackage] = field(default_factory=list)
     calendars: dict[str, ResourceFile[dict[str, Any]]] = field(default_factory=dict)
     schedules: dict[str, ResourceFile[ScheduleContent]] = field(default_factory=dict)
     rules: RulesFile | None = None
+    is_project: bool = True
     has_invalid_steps: bool = False
     invalid: set[str] = field(default_factory=set)
     other_problems: list[str] = field(default_factory=list)
@@ -121,6 +128,8 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
     files = ProjectFiles(project, read_config(project), read_folder(project.workflows, on))
     try:
         files.steps = read_steps(project, files.config.name)
+        if files.steps and workflow_modules(project):
+            add_code_workflows(files.workflows, [files.steps], on)
     except StepsInvalid as error:
         files.other_problems += error.args
         files.has_invalid_steps = True

@@ -13,16 +13,22 @@ import msgspec
 from cli.integrations.package_upload import add_integration
 from cli.project import steps_package
 from cli.project.files import ProjectFiles
-from cli.project.steps_package import ProjectSteps, StepsInvalid
+from cli.project.python_files import StepsInvalid
+from cli.project.steps_package import CodePackage
 from cli.ui.output import abbreviate_list
 from cli.workflows.diff_and_merge import with_packages
 from cli.workflows.folder_files import WorkflowFile
-from cli.workflows.folder_plan import ResourceItem, WorkflowValidator, describe_problem
+from cli.workflows.folder_plan import (
+    ResourceItem,
+    WorkflowValidator,
+    describe_problem,
+    describe_workflow_problem,
+)
 from node.coordinator.interface.resources import KINDS
 from node.coordinator.payload_validation import CheckReport, check_payload
 from node.coordinator.state.resources.packages import Kind
 from node.features.integrations.sources import bundled
-from node.language.packages.descriptions import PackageDescription, StepTypeDescription
+from node.language.packages.descriptions import PackageDescription, StepTypeDescription, shared_names
 from node.language.packages.pins import custom_step_types_in, versions_of
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
@@ -36,25 +42,27 @@ _LOADED: Final = "loaded-modules"
 class ProjectPackages(WorkflowValidator):
     """The cluster's packages, together with those that the plan adds.
 
-    `items` are the plan's integrations and steps, and `cleanup` deletes old versions of the steps.
+    `items` are the plan's integrations and code. With `prunes`, `cleanup` deletes old versions of the code.
     """
 
-    def __init__(self, client: Client, files: ProjectFiles) -> None:
+    def __init__(self, client: Client, files: ProjectFiles, *, prunes: bool) -> None:
         super().__init__(client)
         self.items: list[ResourceItem] = []
         self.cleanup: list[ResourceItem] = []
         self._files = files
-        self._own_name = steps_package.package_name(files.config.name)
+        self._prunes = prunes
+        self._own_name = steps_package.package_name(files.config.name) if files.is_project else ""
         self._own_version = ""
         self._stored: Sequence[Package] = ()
         self._planned: dict[str, PackageDescription] = {}  # by the title of the item that adds it
         self._descriptions: dict[str, PackageDescription] = {}  # a cache for stored packages, by pin
+        self._code: dict[str, PackageDescription] = {}  # the packages of the code workflows, by name
 
     async def plan(self) -> None:
-        """Plan the packages, and pin the current version of the steps in the project's workflows."""
+        """Plan the packages, and pin the current version of the code in the workflows."""
         files = self._files
         used: dict[Kind, set[str]] = {
-            "steps": {name for file in files.workflows.files.values() for name in _step_types(file)},
+            "steps": {name for file in files.workflows.files.values() for name in self._step_types(file)},
             "connections": {each.type for each in files.config.connections.values()} - {"http"},
             "triggers": {
                 subscription.type
@@ -62,14 +70,20 @@ class ProjectPackages(WorkflowValidator):
                 if (subscription := file.content.definition.subscription)
             },
         }
-        if files.steps or files.config.integrations or any(used.values()):
+        codes = [files.steps] if files.steps and files.config.name else files.scripts
+        if codes or files.config.integrations or any(used.values()):
             self._stored = await self.client.packages.list()
-        steps = await self._plan_steps(files.steps) if files.steps and files.config.name else []
+        steps = [item for code in codes for item in await self._plan_code(code)]
         self._plan_integrations(used)
         self.items += steps
         for id, file in files.workflows.files.items():
-            if (files.has_invalid_steps or not files.config.name) and not all(
-                self._provider("steps", name) for name in _step_types(file)
+            if file.package in self._code:
+                versions = versions_of([self._code[file.package].pin])
+                files.workflows.files[id] = replace(file, tree=with_packages(file.tree, versions))
+                continue
+            if file.package or (
+                (files.has_invalid_steps or not files.config.name)
+                and not all(self._provider("steps", name) for name in self._step_types(file))
             ):
                 files.workflows.invalid.add(id)  # The real error is already reported.
             elif not self._own_version and not files.has_invalid_steps:
@@ -78,9 +92,12 @@ class ProjectPackages(WorkflowValidator):
 
     def titles_for(self, kind: Kind, names: Collection[str]) -> set[str]:
         """Return the titles of the planned items that provide any of these steps, connection types or triggers."""
-        return {
-            title for title, each in self._planned.items() if not getattr(each, kind).keys().isdisjoint(names)
-        }
+        return {title for title, each in self._planned.items() if shared_names(each, kind) & set(names)}
+
+    def titles_for_workflow(self, file: WorkflowFile) -> set[str]:
+        """Return the titles of the planned items that a workflow needs."""
+        own = {title for title, each in self._planned.items() if each.name == file.package}
+        return own | self.titles_for("steps", self._step_types(file))
 
     async def description_for(self, kind: Kind, name: str) -> PackageDescription | None:
         """Return the package that will provide a step type, connection type or trigger."""
@@ -101,10 +118,11 @@ class ProjectPackages(WorkflowValidator):
     async def problems(self, file: WorkflowFile) -> list[str]:
         if (report := await self._check_locally(file.tree)) is None:
             return await super().problems(file)
-        return [
-            describe_problem(file.path, file.source, each.path or "workflow", each.message)
-            for each in report.problems
-        ]
+        return [describe_workflow_problem(file, each.path, each.message) for each in report.problems]
+
+    def _step_types(self, file: WorkflowFile) -> set[str]:
+        """Return the custom step types of a workflow, except those that its own code declares."""
+        return custom_step_types_in(file.tree) - file.own_step_types
 
     def _provider(self, kind: Kind, name: str) -> Package | PackageDescription | None:
         """Return the newest package that has this name. Other versions of the project's steps do not count."""
@@ -116,7 +134,7 @@ class ProjectPackages(WorkflowValidator):
             or self._own_version == each.version
         )
         packages: list[Package | PackageDescription] = [*self._planned.values(), *stored]
-        return next((each for each in packages if name in getattr(each, kind)), None)
+        return next((each for each in packages if name in shared_names(each, kind)), None)
 
     async def _describe(self, package: Package) -> PackageDescription:
         if package.pin not in self._descriptions:
@@ -124,49 +142,56 @@ class ProjectPackages(WorkflowValidator):
             self._descriptions[package.pin] = msgspec.convert(described, PackageDescription)
         return self._descriptions[package.pin]
 
-    # --- Python steps
+    # --- Python code
 
-    async def _plan_steps(self, steps: ProjectSteps) -> list[ResourceItem]:
-        stored = [each for each in self._stored if each.name == steps.package]
-        item = ResourceItem("steps", steps.package, str(self._files.project.steps))
-        if current := await self._reusable_version(steps, stored):
-            self._own_version = current.version
-            return [item]
+    async def _plan_code(self, code: CodePackage) -> list[ResourceItem]:
+        stored = [each for each in self._stored if each.name == code.package]
+        kind = "steps" if code.package == self._own_name else "code"
+        item = ResourceItem(kind, code.package, str(code.location))
+        current = await self._reusable_version(code, stored)
+        version = current.version if current else code.next_version(stored)
         try:
-            described = await asyncio.to_thread(steps_package.describe, steps, steps.next_version(stored))
-            self._check_names(described, item.location)
+            if current is None or current.workflows:
+                described = await asyncio.to_thread(steps_package.describe, code, version)
+                self._check_names(described, item.location)
+                self._code |= {code.package: described} if described.workflows else {}
         except StepsInvalid as error:
             self._files.other_problems += error.args
             self._files.has_invalid_steps = True
             return []
-        names = {name for kind in KINDS for name in getattr(described, kind)}
-        if not names:
+        if current is None and not _declared_names(described):
             return []
-        before = {name for kind in KINDS for each in stored[:1] for name in getattr(each, kind)}
+        self._own_version = version if code.package == self._own_name else ""
+        if current is not None:
+            return [item]
+        if kind == "code":  # An unrelated file may have the same name.
+            stored = [each for each in stored if not described.workflows.keys().isdisjoint(each.workflows)]
+        previous = next(iter(stored), None)
+        names, before = _declared_names(described), _declared_names(previous) if previous else set()
         item.state, item.send = (
             "changed" if stored else "new",
-            partial(self._upload, steps, described.version),
+            partial(self._upload, kind, code, version, previous),
         )
         item.changes = [f"+ {name}" for name in sorted(names - before)]
         item.changes += [f"- {name}" for name in sorted(before - names)]
-        item.changes += [f"includes the file {path}" for path in steps.files if not path.endswith(".py")]
-        self._own_version, self._planned[item.title] = described.version, described
-        tenant = (await self.client.access.whoami())["tenant"]
-        if surplus := await steps_package.surplus_versions(self.client, stored, tenant):
+        item.changes += [f"includes the file {path}" for path in code.files if not path.endswith(".py")]
+        self._planned[item.title] = described
+        if self._prunes and (surplus := await steps_package.surplus_versions(self.client, stored)):
             changes = [f"- {pin}, with the old workflow versions that use it" for pin in surplus]
-            send = partial(self._delete, surplus)
+            send = partial(self._delete, kind, surplus)
             self.cleanup.append(
-                ResourceItem("old steps", steps.package, item.location, "surplus", send, changes)
+                ResourceItem(f"old {kind}", code.package, item.location, "surplus", send, changes)
             )
         return [item]
 
-    async def _reusable_version(self, steps: ProjectSteps, stored: Sequence[Package]) -> Package | None:
+    async def _reusable_version(self, steps: CodePackage, stored: Sequence[Package]) -> Package | None:
         """Return the stored version with this content, if it is the newest or the live workflows still pin it.
 
-        An inline workflow gets the newest version, so other old content is added again under a new number.
+        An inline workflow gets the newest version of a project's steps, so other old content is added again under a
+        new number.
         """
         same = [each for each in stored if steps.is_content_of(each)]
-        if not same or same[0] is stored[0]:
+        if not same or same[0] is stored[0] or steps.package != self._own_name:
             return next(iter(same), None)
         pinned = set()
         for id, file in self._files.workflows.files.items():
@@ -181,12 +206,12 @@ class ProjectPackages(WorkflowValidator):
 
     def _check_names(self, described: PackageDescription, location: str) -> None:
         for other in self._stored:
-            taken = [
-                name for kind in KINDS for name in getattr(described, kind) if name in getattr(other, kind)
-            ]
+            taken = sorted(
+                name for kind in KINDS for name in shared_names(described, kind) & shared_names(other, kind)
+            )
             if taken and other.name != described.name:
-                advice = "rename it in this project"
-                if other.name.startswith("project-"):
+                advice = "rename it in this project" if self._own_name else "rename it"
+                if self._own_name and other.name.startswith("project-"):
                     setting = f'name = "{other.name.removeprefix("project-")}"'
                     advice += f", or, if this is that project, set {setting} in {self._files.config.file}"
                 raise StepsInvalid(
@@ -210,17 +235,19 @@ class ProjectPackages(WorkflowValidator):
         packages: list[Package | PackageDescription] = [*self._stored, *self._planned.values()]
         own = [each for each in packages if each.name == self._own_name]
         declared = file.tree.get("packages", {})
-        is_used = any(name in each.steps for name in _step_types(file) for each in own)
+        is_used = any(name in each.steps for name in self._step_types(file) for each in own)
         if file.signed or not self._own_version or not is_used or not isinstance(declared, dict):
             return file
         return replace(file, tree=with_packages(file.tree, declared | {self._own_name: self._own_version}))
 
-    async def _upload(self, steps: ProjectSteps, version: str) -> list[str]:
-        return _added_lines("steps", await steps_package.upload(self.client, steps, version))
+    async def _upload(
+        self, kind: str, steps: CodePackage, version: str, previous: Package | None
+    ) -> list[str]:
+        return _added_lines(kind, await steps_package.upload(self.client, steps, version, previous))
 
-    async def _delete(self, pins: Sequence[str]) -> list[str]:
+    async def _delete(self, kind: str, pins: Sequence[str]) -> list[str]:
         deleted = await steps_package.delete_unused(self.client, pins)
-        return [f"steps {pin} are deleted, with the old workflow versions that used them" for pin in deleted]
+        return [f"{kind} {pin}: deleted, with the old workflow versions that used it" for pin in deleted]
 
     # --- integrations
 
@@ -257,19 +284,21 @@ class ProjectPackages(WorkflowValidator):
 
     async def _check_locally(self, tree: Tree) -> CheckReport | None:
         """Validate a workflow that needs a planned package, which the cluster cannot do yet. Otherwise return None."""
-        used = custom_step_types_in(tree)
+        declared = tree["packages"] if isinstance(tree.get("packages"), dict) else {}
+        own = [each for name, each in self._code.items() if name in declared]
+        used = custom_step_types_in(tree).difference(*(each.runnable for each in own))
+        is_new = any(each in self._planned.values() for each in own)
         providers = {name: self._provider("steps", name) for name in sorted(used)}
-        if not self._planned or all(isinstance(each, Package) for each in providers.values()):
+        if not is_new and (
+            not self._planned or all(isinstance(each, Package) for each in providers.values())
+        ):
             return None
-        packages = list(self._planned.values())
-        names = {each.name for each in providers.values() if each is not None}
-        if isinstance(declared := tree.get("packages"), dict):
-            names.update(declared)
-        if any(self.is_own(each) for each in packages):
-            names.discard(self._own_name)
+        packages = [*self._planned.values(), *own]
+        names = {*declared, *(each.name for each in providers.values() if each is not None)}
+        names -= {each.name for each in packages if self.is_own(each) or each in own}
         packages += [await self._describe(each) for each in self._stored if each.name in names]
         loaded = [name for name, each in providers.items() if each is None and await self._is_loaded(name)]
-        if loaded and not self.titles_for("steps", used):
+        if loaded and not is_new and not self.titles_for("steps", used):
             return None
         anything = StepTypeDescription(schema={"additionalProperties": True}, inputs="all")
         packages.append(PackageDescription(name=_LOADED, version="0", steps=dict.fromkeys(loaded, anything)))
@@ -279,14 +308,15 @@ class ProjectPackages(WorkflowValidator):
 
     async def _is_loaded(self, step_type: str) -> bool:
         """Return whether the node has a step type from a module, by validating a workflow with only that step."""
-        if any(step_type in each.steps for each in self._stored):
+        if any(step_type in shared_names(each, "steps") for each in self._stored):
             return False
         report = await self.client.validate({"nodes": [{"id": "step", "type": step_type, "data": {}}]})
         return all(each["code"] != "unknown_step_type" for each in report["problems"])
 
 
-def _step_types(file: WorkflowFile) -> set[str]:
-    return custom_step_types_in(file.tree)
+def _declared_names(package: Package | PackageDescription) -> set[str]:
+    names = {name for kind in KINDS for name in getattr(package, kind)}
+    return names | {f"workflow {id}" for id in package.workflows}
 
 
 def _added_lines(kind: str, package: Package) -> list[str]:

@@ -44,7 +44,6 @@ from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.inputs import describe_mismatch, parse_inputs
-from node.language.packages.pins import custom_step_types_in
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
@@ -60,15 +59,15 @@ _SECRET_IN_PYTHON: Final = re.compile(rb"""^[^#\n]*?\.a?secret\(\s*["'](\w+)["']
 
 async def plan_project(client: Client, files: ProjectFiles, options: FolderSyncOptions) -> SyncPlan:
     """Plan the valid files. The problems of the others are added to `files`."""
-    return await _ProjectPlanner(client, files).make(options)
+    return await _ProjectPlanner(client, files, options).make(options)
 
 
 class _ProjectPlanner:
-    def __init__(self, client: Client, files: ProjectFiles) -> None:
+    def __init__(self, client: Client, files: ProjectFiles, options: FolderSyncOptions) -> None:
         self._client = client
         self._files = files
         self._config = files.config
-        self._packages = ProjectPackages(client, files)
+        self._packages = ProjectPackages(client, files, prunes=options.prune or options.is_dev)
         self._plan = SyncPlan()
         self._connection_types: dict[str, str] = {}  # the type of each connection after the plan
         self._calendars: set[str] = set()
@@ -80,17 +79,21 @@ class _ProjectPlanner:
         plan.before += packages.items
         await self._plan_connections(options)
         await self._plan_calendars()
-        plan.workflows = await plan_valid_workflows(packages, self._files.workflows, options)
+        is_project = self._files.is_project
+        plan.workflows = await plan_valid_workflows(
+            packages, self._files.workflows, options._replace(prune=options.prune and is_project)
+        )
+        plan.workflows = [item for item in plan.workflows if item.file or is_project]
         for item in plan.workflows:
             if item.file is not None:
-                item.needs = packages.titles_for("steps", custom_step_types_in(item.file.tree))
+                item.needs = packages.titles_for_workflow(item.file)
                 item.needs.update(f"connection {name}" for name in _connections_in(item.file.tree))
-        await self._plan_schedules(options)
+        if is_project:
+            await self._plan_schedules(options)
         if self._files.rules is not None:
             await self._plan_rules(self._files.rules)
         await self._plan_budgets()
-        if options.prune or options.is_dev:
-            plan.after += packages.cleanup
+        plan.after += packages.cleanup
         return plan
 
     def _reject(self, title: str, problems: Sequence[str]) -> bool:
@@ -121,9 +124,10 @@ class _ProjectPlanner:
             uses += [
                 (name, str(file.path), True) for name in _SECRET_IN_TEMPLATE.findall(" ".join(templates))
             ]
-        for path, content in files.steps.files.items() if files.steps else ():
-            names = _SECRET_IN_PYTHON.findall(content) if path.endswith(".py") else ()
-            uses += [(name.decode(), str(files.project.root / path), True) for name in names]
+        for code in [files.steps] if files.steps else files.scripts:
+            for path, content in code.files.items():
+                names = _SECRET_IN_PYTHON.findall(content) if path.endswith(".py") else ()
+                uses += [(name.decode(), str(code.root / path), True) for name in names]
         is_linked = (
             {each["name"]: bool(each.get("place")) for each in await self._client.secrets()} if uses else {}
         )

@@ -1,7 +1,8 @@
-"""Turns a project's steps/ folder into a package, so that a cluster gets the code without a restart.
+"""Turns Python code into a package, so that a cluster gets it without a restart.
 
-The package is `project-NAME`, and its version is `NUMBER+hHASH`. The number orders the versions, and the hash
-identifies the content. Building the wheel needs no build tool or network.
+The package is `project-NAME` for a project, and `code-MODULE` for a file that is deployed on its own. Its version is
+`NUMBER+hHASH`. The number orders the versions, and the hash identifies the content. Building the wheel needs no build
+tool or network.
 """
 
 from __future__ import annotations
@@ -24,8 +25,11 @@ import msgspec
 
 import thaiyyal
 from cli.common import exits
-from cli.common.files import read_bytes, value_bytes_max
+from cli.integrations.local_environments import library_folder
+from cli.integrations.package_upload import resolve_and_add
+from cli.project.dependencies import Dependencies, read_dependencies
 from cli.project.layout import Project, source_files
+from cli.project.python_files import SourceFiles, StepsInvalid, declares_workflows, module_name
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.language.packages.descriptions import PackageDescription
 from thaiyyal.api.integrations.packages import Package
@@ -42,19 +46,35 @@ _SECRET_FILE: Final = re.compile(
 )
 
 
-class StepsInvalid(Exception):
-    """The steps cannot be read or imported. Each of the `args` is one problem, with its file and line."""
-
-
 @dataclass(frozen=True, slots=True)
-class ProjectSteps:
-    """A snapshot of steps/. `files` has the content by path, such as `steps/orders.py`."""
+class CodePackage:
+    """A snapshot of the code of a package. `files` has the content by path below `root`, such as `steps/orders.py`.
+
+    `location` is the file or folder that messages name. Importing `modules` declares the steps and workflows.
+    """
 
     root: Path
+    location: Path
     package: str
     digest: str
+    dependencies: Dependencies
     modules: tuple[str, ...] = field(compare=False)
     files: Mapping[str, bytes] = field(compare=False, repr=False)
+
+    @classmethod
+    def of(
+        cls,
+        package: str,
+        location: Path,
+        sources: SourceFiles,
+        modules: Sequence[str],
+        folders: Sequence[Path],
+    ) -> CodePackage:
+        """Take a snapshot of `sources`, with the dependencies that `folders` declare. Raises `StepsInvalid`."""
+        files, dependencies = sources.contents, read_dependencies(sources, folders)
+        hashes = [(name, hashlib.sha256(content).hexdigest()) for name, content in sorted(files.items())]
+        digest = hashlib.sha256(json.dumps([*hashes, *dependencies.requirements]).encode()).hexdigest()[:12]
+        return cls(sources.root, location, package, digest, dependencies, tuple(modules), files)
 
     def is_content_of(self, stored: Package) -> bool:
         return stored.version.endswith(f"+h{self.digest}")
@@ -66,22 +86,25 @@ class ProjectSteps:
 
 
 def package_name(project_name: str) -> str:
-    """Return the name of the package that holds a project's steps."""
+    """Return the name of the package that holds a project's code."""
     return "-".join(["project", *re.findall("[a-z0-9]+", project_name.lower())])
 
 
-def read_steps(project: Project, project_name: str) -> ProjectSteps | None:
-    """Read steps/, or return None if it has no step modules. Raises `StepsInvalid`."""
+def workflow_modules(project: Project) -> list[Path]:
+    """Return the Python files in workflows/ that declare workflows. Raises `StepsInvalid`."""
+    return list(filter(declares_workflows, source_files(project.workflows)))
+
+
+def read_steps(project: Project, project_name: str) -> CodePackage | None:
+    """Read steps/ and the code workflows, or return None if the project has neither. Raises `StepsInvalid`."""
     problems: list[str] = []
     paths = source_files(project.steps, problems.append)
     if problems:
         raise StepsInvalid(*problems)
-    modules = project.step_modules()
-    if not modules:
+    steps, workflows = project.step_modules(), workflow_modules(project)
+    if not steps and not workflows:
         return None
-    if misnamed := [path for path in modules if not path.stem.isidentifier()]:
-        advice = "rename the file, because a Python module name has only letters, digits and underscores"
-        raise StepsInvalid(*(f"{path}:1: {advice}" for path in misnamed))
+    modules = [module_name(project.root, path) for path in (*steps, *workflows)]
     for path in paths:
         name = os.fsencode(path.relative_to(project.steps))
         if (readable := name.decode(errors="replace")).encode() != name:
@@ -94,36 +117,33 @@ def read_steps(project: Project, project_name: str) -> ProjectSteps | None:
             'steps/, store each value with `thaiyyal-node secrets set NAME`, and read it with ctx.secret("NAME")'
         )
         raise StepsInvalid(*(f"{path}: {advice}" for path in secret))
-    files, size = {"steps/__init__.py": b""}, 0
-    for path in paths:
-        try:
-            content = read_bytes(str(path), value_bytes_max)
-        except exits.Stop as error:
-            raise StepsInvalid(error.message) from None
-        if (size := size + len(content)) > value_bytes_max:
-            raise StepsInvalid(
-                f"{project.steps}: larger than {value_bytes_max} bytes; move data files out of it"
-            )
-        # Python ignores the style of line endings, so a checkout on Windows must not count as a change.
-        files[path.relative_to(project.root).as_posix()] = (
-            content.replace(b"\r\n", b"\n") if path.suffix == ".py" else content
-        )
-    hashes = [(name, hashlib.sha256(content).hexdigest()) for name, content in sorted(files.items())]
-    digest = hashlib.sha256(json.dumps(hashes).encode()).hexdigest()[:12]
-    names = tuple(f"steps.{path.stem}" for path in modules)
-    return ProjectSteps(project.root, package_name(project_name), digest, names, files)
+    sources = SourceFiles(project.root)
+    sources.add([*paths, *workflows])
+    for folder in ("steps", *["workflows"] * bool(workflows)):
+        sources.contents.setdefault(f"{folder}/__init__.py", b"")
+    location = project.steps if steps else project.workflows
+    return CodePackage.of(package_name(project_name), location, sources, modules, [project.root])
 
 
-def describe(steps: ProjectSteps, version: str) -> PackageDescription:
-    """Import the steps in a subprocess, and describe them as a node would. Raises `StepsInvalid`."""
-    found = _import_in_subprocess(steps)
+def describe(steps: CodePackage, version: str) -> PackageDescription:
+    """Import the code in a subprocess, and describe it as a node would. Raises `StepsInvalid`."""
+    found = _import_in_subprocess(steps, local_libraries(steps))
     if "problems" in found:
         raise StepsInvalid(*found["problems"])
     return msgspec.convert({**found, "name": steps.package, "version": version}, PackageDescription)
 
 
-@lru_cache(maxsize=1)  # `dev` retries for as long as a file is broken.
-def _import_in_subprocess(steps: ProjectSteps) -> dict[str, Any]:
+def local_libraries(steps: CodePackage) -> str:
+    """Return a folder on this machine with the code's dependencies, or "" if it has none. Raises `StepsInvalid`."""
+    requirements, file = steps.dependencies
+    try:
+        return str(library_folder(requirements)) if requirements else ""
+    except (exits.Stop, OSError, ValueError) as error:
+        raise StepsInvalid(f"{file}: cannot install the dependencies: {error}") from None
+
+
+@lru_cache(maxsize=8)  # `dev` retries for as long as a file is broken.
+def _import_in_subprocess(steps: CodePackage, libraries: str) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="thaiyyal-steps-") as scratch:
         folder, output = Path(scratch, "package"), Path(scratch, "description.json")
         for name, content in steps.files.items():
@@ -137,8 +157,11 @@ def _import_in_subprocess(steps: ProjectSteps) -> dict[str, Any]:
             _DESCRIBE_PROGRAM,
             thaiyyal.__file__,
             str(folder),
+            libraries,
+            steps.dependencies.advice,
             str(output),
         ]
+        whole = folder / steps.location.relative_to(steps.root)
         try:
             subprocess.run(  # noqa: S603 - this interpreter, with a program of ours
                 [*command, *steps.modules],
@@ -152,40 +175,67 @@ def _import_in_subprocess(steps: ProjectSteps) -> dict[str, Any]:
             found: dict[str, Any] = json.loads(output.read_bytes())
         except subprocess.TimeoutExpired:
             text = (
-                f"importing the steps took more than {import_s_max:g} seconds; move slow code into a function"
+                f"importing the code took more than {import_s_max:g} seconds; move slow code into a function"
             )
-            found = {"errors": [(folder / "steps", 0, text)]}
+            found = {"errors": [(whole, 0, text)]}
         except (subprocess.CalledProcessError, OSError, ValueError):
-            found = {"errors": [(folder / "steps", 0, "Python exited while it was importing the steps")]}
+            found = {"errors": [(whole, 0, "Python exited while it was importing the code")]}
     problems = [
-        f"{steps.root / os.path.relpath(file, folder)}{f':{line}' if line else ''}: {text}"
+        f"{steps.root / os.path.relpath(file or whole, folder)}{f':{line}' if line else ''}: {text}"
         for file, line, text in found.get("errors", ())
     ]
     return {"problems": list(dict.fromkeys(problems))} if problems else found
 
 
-def build_wheel(steps: ProjectSteps, version: str, folder: Path) -> Path:
-    """Write the wheel into `folder`. The same steps and version always give the same bytes."""
-    summary = "The Python steps of a project, added by `thaiyyal-node apply`"
+def build_wheel(steps: CodePackage, version: str, folder: Path) -> Path:
+    """Write the wheel into `folder`. The same code and version always give the same bytes."""
+    summary = (
+        "The Python steps of a project, added by `thaiyyal-node apply`"
+        if steps.package.startswith("project")
+        else "Code workflows, added by `thaiyyal-node deploy`"
+    )
     return write_steps_wheel(
-        folder, steps.package, version, summary=summary, files=steps.files, modules=steps.modules
+        folder,
+        steps.package,
+        version,
+        summary=summary,
+        files=steps.files,
+        modules=steps.modules,
+        requirements=steps.dependencies.requirements,
     )
 
 
-async def upload(client: Client, steps: ProjectSteps, version: str) -> Package:
-    """Add the steps to the cluster, and wait until its live nodes have them."""
-    with tempfile.TemporaryDirectory(prefix="thaiyyal-steps-") as scratch:
-        return await client.packages.add([build_wheel(steps, version, Path(scratch))], name=steps.package)
+async def upload(client: Client, steps: CodePackage, version: str, previous: Package | None) -> Package:
+    """Add the code to the cluster, and wait until its live nodes have it.
+
+    The libraries retain the versions that they have in `previous`, as far as the requirements allow.
+    """
+    try:
+        with tempfile.TemporaryDirectory(prefix="thaiyyal-steps-") as scratch:
+            wheel = build_wheel(steps, version, Path(scratch))
+            if not steps.dependencies.requirements:
+                return await client.packages.add([wheel], name=steps.package)
+            wheels = (await client.packages.get(previous.pin)).wheels if previous else None
+            pins = {each["name"]: each["version"] for each in wheels or ()} | {steps.package: version}
+            preferred = {version: list(map("==".join, pins.items()))} if wheels else {}
+            return await resolve_and_add(client, str(wheel), steps.package, preferred)
+    except ApiError as refusal:
+        if refusal.status == 403 and refusal.code != "role_forbidden":
+            refusal.what_to_do = (
+                "New or changed Python code runs on every node, so only an admin of the whole cluster can add it. "
+                "Use an admin's token, or ask an admin to run this command."
+            )
+        raise
 
 
-async def surplus_versions(client: Client, stored: Sequence[Package], tenant: str) -> list[str]:
-    """Return the pins that exceed `versions_max` once `tenant` adds a version. `stored` has the newest first.
+async def surplus_versions(client: Client, stored: Sequence[Package]) -> list[str]:
+    """Return the pins that exceed `versions_max` once the caller adds a version. `stored` has the newest first.
 
     Tenants share packages, so frequent deployments to one must not delete the rollback history of another.
     """
     if len(stored) < versions_max:
         return []
-    surplus, used = [], Counter([tenant])
+    surplus, used = [], Counter([(await client.access.whoami())["tenant"]])
     for rank, each in enumerate(stored, 2):
         tenants = {user["tenant"] for user in (await client.packages.get(each.pin)).needed_by or ()}
         used.update(tenants)

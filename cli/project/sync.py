@@ -29,7 +29,11 @@ async def sync_project(client: Client, project: Project) -> list[str]:
     The last good version of an invalid file stays in effect. Nothing is deleted, except old versions of the steps.
     Raises `ClientError` if the node cannot be used.
     """
-    files = await asyncio.to_thread(_read, project)
+    return await sync_files(client, await asyncio.to_thread(_read, project))
+
+
+async def sync_files(client: Client, files: ProjectFiles) -> list[str]:
+    """Apply files that have been read, as `sync_project` does."""
     plan = await plan_project(client, files, FolderSyncOptions(hold=False, prune=False, is_dev=True))
     changes: list[str] = []
     problems = files.problems

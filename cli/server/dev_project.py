@@ -1,4 +1,4 @@
-"""Runs `dev` in a project: registers the project's files at the start, and again whenever one is saved."""
+"""Runs `dev` for a project or for Python files: registers the files at the start, and again whenever one is saved."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import os
 import shlex
 import time
 import tomllib
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -15,12 +16,15 @@ from typing import Any, Final
 from cli.common import exits
 from cli.project.layout import Project, source_files
 from cli.project.master_key import create_master_key, has_node_data
-from cli.project.sync import ProblemLine, sync_project
+from cli.project.python_files import StepsInvalid
+from cli.project.scripts import read_scripts, script_packages
+from cli.project.steps_package import CodePackage, read_steps
+from cli.project.sync import ProblemLine, sync_files, sync_project
 from cli.server.config_file import ConfigInvalid
 from cli.server.dev_cluster import DevCluster
 from cli.server.dev_options import Values, project_values
 from cli.ui.hints import with_program_name
-from cli.ui.output import note, out_console, strip_control_chars
+from cli.ui.output import abbreviate_list, note, out_console, strip_control_chars
 from cli.workflows.definition_files import form_of
 from cli.workflows.folder_files import declared_id, id_of, source_in
 from thaiyyal._transport.credentials import find_local_access
@@ -56,35 +60,48 @@ def ensure_master_key(project: Project, data_dir: Path) -> None:
     note(f"Created a master key for this project's secrets: {key}")
 
 
-class ProjectWatcher:
-    """Keeps a node in sync with a project's files, and reports each change and each new error once."""
+class FileWatcher(ABC):
+    """Keeps a node in sync with files, and reports each change and each new error once."""
 
-    def __init__(
-        self, project: Project, client: Client, settings: Values, report: Callable[[str], None]
-    ) -> None:
-        """Prepare to watch. `settings` is the `[dev]` table that the node started with."""
-        self._project = project
+    def __init__(self, client: Client, report: Callable[[str], None]) -> None:
         self._client = client
         self._report = report
+        self._code_files = self._find_code_files([])
         self._synced = self._scanned = self._scan()
-        self._removals = self._find_removals({})
-        self._settings = settings
         self._errors: list[str] = []
         self._retry_at = 0.0
 
+    @abstractmethod
+    async def _apply(self) -> list[str]:
+        """Apply the files, and return the lines to print."""
+
+    @abstractmethod
+    def _paths(self) -> Iterable[Path]:
+        """Return the files to watch, apart from imported modules and dependency files."""
+
+    @abstractmethod
+    def _code(self) -> Iterable[CodePackage]:
+        """Read the Python code. Raises `StepsInvalid`."""
+
     async def sync(self) -> None:
-        """Register the project, and report the result. An error is repeated only if its file was saved again."""
+        """Register the files, and report the result. An error is repeated only if its file was saved again."""
         try:
-            lines = await sync_project(self._client, self._project)
+            lines = await self._apply()
             errors: list[str] = [line for line in lines if isinstance(line, ProblemLine)]
         except (ClientError, OSError, exits.Stop) as error:
-            lines = errors = [f"Cannot register the project, and will try again: {error}"]
+            lines = errors = [f"Cannot register the files, and will try again: {error}"]
         except Exception as error:  # No content of a file may stop the node.
-            lines = errors = [f"Cannot register the project, and will try again: {error!r}"]
+            lines = errors = [f"Cannot register the files, and will try again: {error!r}"]
         for line in dict.fromkeys(lines):
             if line not in self._errors:
                 self._report(line)
         self._errors, self._retry_at = errors, time.monotonic() + RETRY_S
+
+    async def watch(self) -> None:
+        """Poll until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_S)
+            await self.poll()
 
     async def poll(self) -> None:
         """Scan the files once, and sync if they have changed or if a retry is due."""
@@ -94,15 +111,68 @@ class ProjectWatcher:
         ):  # An editor may be in the middle of a save, so wait for a quiet interval.
             return
         if self._scanned != self._synced:
-            self._note_changes()
+            self._code_files = self._find_code_files(self._code_files)
+            before, self._scanned = self._synced, self._scan()
+            self._synced = self._scanned
+            self._note_changes(before)
             await self.sync()
         elif self._errors and time.monotonic() >= self._retry_at:
             await self.sync()
 
-    def _note_changes(self) -> None:
-        before, self._synced = self._synced, self._scanned
+    def _note_changes(self, before: _FileStates) -> None:
         saved = tuple(f"{self._name(path)}:" for path, now in self._synced.items() if now != before.get(path))
         self._errors = [line for line in self._errors if not line.startswith(saved)]
+
+    def _find_code_files(self, previous: list[Path]) -> list[Path]:
+        """Return the files of the code and of its dependencies, or `previous` if the code cannot be read."""
+        try:
+            return [
+                path
+                for code in self._code()
+                for path in (*(code.root / name for name in code.files), code.dependencies.file)
+                if path is not None
+            ]
+        except (StepsInvalid, exits.Stop, OSError):
+            return previous
+
+    def _name(self, path: Path) -> str:
+        return os.path.relpath(path)
+
+    def _scan(self) -> _FileStates:
+        states: _FileStates = {}
+        for path in (*self._paths(), *self._code_files):
+            with suppress(OSError):  # It does not exist.
+                status = path.stat()
+                states[path] = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        return states
+
+
+class ProjectWatcher(FileWatcher):
+    """Applies a project, and says how to remove the resources of deleted files."""
+
+    def __init__(
+        self, project: Project, client: Client, settings: Values, report: Callable[[str], None]
+    ) -> None:
+        """Prepare to watch. `settings` is the `[dev]` table that the node started with."""
+        self._project = project
+        super().__init__(client, report)
+        self._removals = self._find_removals({})
+        self._settings = settings
+
+    async def _apply(self) -> list[str]:
+        return await sync_project(self._client, self._project)
+
+    def _paths(self) -> Iterable[Path]:
+        project = self._project
+        folders = (project.workflows, project.steps, project.schedules, project.webhooks, project.calendars)
+        files = (project.config, project.root / "access.cedar")
+        return (*files, *(path for folder in folders for path in source_files(folder)))
+
+    def _code(self) -> Iterable[CodePackage]:
+        return filter(None, [read_steps(self._project, "")])
+
+    def _note_changes(self, before: _FileStates) -> None:
+        super()._note_changes(before)
         project = self._project
         removals, self._removals = self._removals, self._find_removals(self._removals)
         for path, command in removals.items():
@@ -140,19 +210,39 @@ class ProjectWatcher:
             if not isinstance(error.__context__, OSError | UnicodeError | tomllib.TOMLDecodeError):
                 self._report(error.message.replace(str(self._project.config), name, 1))
 
-    def _name(self, path: Path) -> str:
-        return os.path.relpath(path)
 
-    def _scan(self) -> _FileStates:
-        project = self._project
-        folders = (project.workflows, project.steps, project.schedules, project.webhooks, project.calendars)
-        states: _FileStates = {}
-        files = (project.config, project.root / "access.cedar")
-        for path in (*files, *(path for folder in folders for path in source_files(folder))):
-            with suppress(OSError):  # It does not exist.
-                status = path.stat()
-                states[path] = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
-        return states
+class ScriptWatcher(FileWatcher):
+    """Deploys Python files outside a project."""
+
+    def __init__(self, paths: Sequence[Path], client: Client, report: Callable[[str], None]) -> None:
+        self._given = paths
+        super().__init__(client, report)
+
+    async def _apply(self) -> list[str]:
+        return await sync_files(self._client, await asyncio.to_thread(read_scripts, self._given, {}))
+
+    def _paths(self) -> Iterable[Path]:
+        return [each for path in self._given for each in (path, *path.glob("[!.]*.py"))]
+
+    def _code(self) -> Iterable[CodePackage]:
+        return script_packages(self._given)
+
+
+class ScriptCluster(DevCluster):
+    """The development cluster of `dev FILE.py`."""
+
+    def __init__(self, paths: Sequence[Path], *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._paths = paths
+
+    async def _serve(self) -> None:
+        async with Client([child.api for child in self._children]) as client:
+            watcher = ScriptWatcher(self._paths, client, _print_line)
+            await watcher.sync()
+            _print_console_link(self._children[0].api)
+            _print_line(f"Try, in another terminal: thaiyyal-node run --id ID --node {self._children[0].api}")
+            _print_line(f"Watching {abbreviate_list(map(str, self._paths))} for changes")
+            await watcher.watch()
 
 
 class ProjectCluster(DevCluster):
@@ -168,14 +258,10 @@ class ProjectCluster(DevCluster):
             watcher = ProjectWatcher(self._project, client, self._settings, _print_line)
             await watcher.sync()
             self._print_welcome()
-            while True:
-                await asyncio.sleep(POLL_S)
-                await watcher.poll()
+            await watcher.watch()
 
     def _print_welcome(self) -> None:
-        url = f"http://{self._children[0].api}"
-        access = find_local_access(url)
-        _print_line(f"Console: {access.url}/#/login?token={access.token}" if access else f"Console: {url}/")
+        _print_console_link(self._children[0].api)
         workflows = list(filter(form_of, source_files(self._project.workflows)))
         if workflows:
             _print_line(
@@ -184,6 +270,12 @@ class ProjectCluster(DevCluster):
         if os.environ.get("THAIYYAL_NODE"):
             note("THAIYYAL_NODE is set. Unset it, or your commands will go to that node instead of this one.")
         _print_line("Watching workflows/ and steps/ for changes")
+
+
+def _print_console_link(address: str) -> None:
+    url = f"http://{address}"
+    access = find_local_access(url)
+    _print_line(f"Console: {access.url}/#/login?token={access.token}" if access else f"Console: {url}/")
 
 
 def _print_line(line: str) -> None:

@@ -11,6 +11,8 @@ from typing import Any, Final
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile
 from node.language.loading.source import SourceFormat, WorkflowSource, encoding_of
+from node.language.packages.pins import custom_step_types_in
+from node.language.v2.steps.code import FUNCTION_PREFIX
 from node.language.versions.difference import Tree
 from node.language.versions.layout import parse_tree
 from thaiyyal.files import from_json, to_json
@@ -40,6 +42,14 @@ def check_workflow(path: str, source: WorkflowSource) -> None:
 def is_workflow(value: Any) -> bool:
     """Return whether the value has a `nodes` key. Case is ignored, as it is in language version 1."""
     return isinstance(value, dict) and any(name.lower() == "nodes" for name in value)
+
+
+def code_of(tree: Any) -> dict[str, str]:
+    """Return the source files of a code workflow by name, or nothing for any other workflow."""
+    source = tree.get("source") if isinstance(tree, dict) else None
+    if not isinstance(source, dict) or not all(isinstance(each, str) for each in source.values()):
+        return {}
+    return source if any(name.startswith(FUNCTION_PREFIX) for name in custom_step_types_in(tree)) else {}
 
 
 def normalized_tree(path: str, json_text: str) -> Tree:

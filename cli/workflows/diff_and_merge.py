@@ -72,8 +72,8 @@ def diff_command(
 ) -> None:
     """Compare two workflows by step and field, and list the callers that would break.
 
-    BEFORE and AFTER are registered workflows (order, order@8, order@staging) or files (order.json, ./order, -).
-    Comparing two files needs no node.
+    BEFORE and AFTER are registered workflows (order, order@8, order@staging) or files (order.json, shop.py, ./order,
+    -). Comparing two files needs no node.
 
     \b
     Example:
@@ -86,8 +86,12 @@ def diff_command(
     if len(names) != 2:
         raise click.UsageError("give two workflows to compare, such as `order order@8` or `order order.json`")
     is_local = all(map(_is_file, names))
-    before, after = (_side(name, addresses, is_local=is_local) for name in names)
-    if any(side.registered and "packages" in side.tree for side in (before, after)):
+    ids = {name.partition("@")[0] for name in names}
+    before, after = (_side(name, addresses, ids, is_local=is_local) for name in names)
+    if any(side.registered is None and side.title.endswith(".py") for side in (before, after)):
+        # Code has no package version until it is deployed.
+        before, after = (side._replace(tree=with_packages(side.tree, {})) for side in (before, after))
+    elif any(side.registered and "packages" in side.tree for side in (before, after)):
         before, after = (_with_pins(side, addresses) for side in (before, after))
     changes = diff_definitions(before.tree, after.tree)
     compatibility = input_compatibility(before.tree, after.tree)
@@ -111,10 +115,12 @@ class _Side(NamedTuple):
 
 def _is_file(name: str) -> bool:
     """Return whether the name looks like a path. The disk is ignored, so a stray file cannot shadow a workflow."""
-    return name == "-" or "/" in name or "\\" in name or form_of(name) is not None
+    return name == "-" or "/" in name or "\\" in name or form_of(name) is not None or name.endswith(".py")
 
 
-def _side(name: str, addresses: list[str], *, is_local: bool) -> _Side:
+def _side(name: str, addresses: list[str], wanted: set[str], *, is_local: bool) -> _Side:
+    if name.endswith(".py") and Path(name).is_file():
+        return _Side(name, _function_in(Path(name), wanted))
     if _is_file(name):
         source = read_workflow_file(name)
         check_workflow(name, source)
@@ -128,6 +134,19 @@ def _side(name: str, addresses: list[str], *, is_local: bool) -> _Side:
             refusal.what_to_do = f"To compare the file with that name, write ./{name}"
         raise
     return _Side(f"{found.id}@{found.version}", payload_tree(found.payload), found)
+
+
+def _function_in(path: Path, wanted: set[str]) -> Tree:
+    """Return the definition of a Python file's only workflow, or of the one whose ID is in `wanted`."""
+    from cli.executions.local_packages import LocalPackages
+
+    found = LocalPackages(None).workflows_in(path)
+    ids = [id for id in found if id in wanted or len(found) == 1]
+    if not ids:
+        raise click.UsageError(
+            f"{path} has several workflows; compare it with one of: {abbreviate_list(found)}"
+        )
+    return found[ids[0]].tree
 
 
 def _with_pins(side: _Side, addresses: list[str]) -> _Side:
@@ -197,6 +216,11 @@ def _report(
 def change_lines(changes: list[DefinitionChange]) -> Iterator[str]:
     """Format changes as lines that start with `+`, `-` or `~`."""
     for change in changes:
+        if change.of == "workflow" and change.field.startswith("source.") and change.kind == "changed":
+            yield f"~ {change.field.removeprefix('source.')}"
+            old, new = (str(text).splitlines() for text in (change.before, change.after))
+            yield from (f"    {each}" for each in [*difflib.unified_diff(old, new, lineterm="", n=1)][2:])
+            continue
         line = f"{_SIGNS[change.kind]} {change.of} {change.name}".rstrip()
         line += f", {change.field}" if change.field else ""
         value = change.before if change.after is ABSENT else change.after

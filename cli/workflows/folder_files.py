@@ -37,13 +37,25 @@ _subfolders_max: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class WorkflowFile:
-    """A workflow file. `tree` is the definition to register, and `signed` is its exact bytes if it has signatures."""
+    """A workflow file. `tree` is the definition to register, and `signed` is its exact bytes if it has signatures.
+
+    For a workflow function, `path` is its Python file, and `package` is the name of the package with its code,
+    which provides `own_step_types`.
+    """
 
     path: Path
     source: WorkflowSource
     tree: Tree
     signatures: Mapping[str, str]
     signed: bytes
+    package: str = ""
+    own_step_types: frozenset[str] = frozenset()
+    places: tuple[tuple[Path, int], ...] = ()  # the file and line of each step of a workflow function
+
+    def place_of(self, field_path: str) -> tuple[Path, int]:
+        """Return the place of the call that a field of a code workflow belongs to, or else that of its function."""
+        step = re.match(r"nodes\[(\d+)\]", field_path)
+        return self.places[int(step[1]) if step else 0]
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from cli.ui.output import abbreviate_list
-from cli.workflows.definition_files import payload_tree
+from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
 from cli.workflows.folder_files import WorkflowFile, WorkflowFolder, exit_on_problems, unread_files
 from node.language.loading.source import WorkflowSource
@@ -156,9 +156,16 @@ class WorkflowValidator:
                 raise
             return [f"{file.path}: {refusal.detail}"]
         return [
-            describe_problem(file.path, file.source, each["path"] or "workflow", each["message"])
-            for each in response["problems"]
+            describe_workflow_problem(file, each["path"], each["message"]) for each in response["problems"]
         ]
+
+
+def describe_workflow_problem(file: WorkflowFile, field_path: str, message: str) -> str:
+    """Format a problem with a workflow's definition. For a workflow function, the line is that of the call."""
+    if not file.package:
+        return describe_problem(file.path, file.source, field_path or "workflow", message)
+    path, line = file.place_of(field_path)
+    return f"{path}:{line}: {message}"
 
 
 def describe_problem(path: Path, source: WorkflowSource, field_path: str, message: str) -> str:
@@ -177,6 +184,9 @@ async def make_plan(
     """Return the plan's items, sorted by ID. End the command if a file that would be registered is invalid."""
     items = await plan_valid_workflows(WorkflowValidator(client), folder, options)
     exit_on_problems(folder.problems)
+    for item in items:
+        if item.action == "delete" and code_of((await client.get_workflow(item.id)).payload):
+            item.needs_force.append("it would be deleted, because it is a code workflow and has no JSON file")
     return items
 
 
@@ -305,7 +315,9 @@ async def _compare(
     elif item.changes and (who := await _describe_manual_change(client, current)):
         item.state, item.detail = "changed_by_hand", who
         item.needs_force.append(
-            f"{who}; to copy that change into the file: "
+            f"{who}; to see that version: thaiyyal-node workflows show {item.id}"
+            if file.package
+            else f"{who}; to copy that change into the file: "
             f"thaiyyal-node workflows export {file.path.parent} {item.id} --force"
         )
     elif known is not None:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import click
 
@@ -25,6 +25,7 @@ from cli.ui.hints import with_node
 from cli.ui.output import abbreviate_list, note, one_line, print_json
 from cli.workflows.definition_files import (
     check_workflow,
+    code_of,
     form_of,
     normalized_tree,
     payload_tree,
@@ -63,6 +64,11 @@ from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like
 from thaiyyal.client import ApiError, Client, Workflow
 
+if TYPE_CHECKING:
+    from cli.project.files import ProjectFiles
+
+Planner = Callable[[Client], Coroutine[Any, Any, SyncPlan]]
+
 _STATE_LABELS: Final = {
     "redrawn": "layout changed",
     "changed_by_hand": "changed manually",
@@ -92,6 +98,9 @@ def export_command(
       thaiyyal-node workflows export workflows order --force
     """
     found = call_node(addresses, lambda client: _with_payloads(client, ids))
+    if code := [id for id, each in found.items() if code_of(each.payload)]:
+        note(f"skipped these code workflows, which are deployed from Python files: {abbreviate_list(code)}")
+        found = {id: each for id, each in found.items() if id not in code}
     paths = _paths_for(folder, found)
     _check_letter_case(addresses, paths, found)
     texts = {id: _text_for(paths[id], payload_tree(each.payload)) for id, each in found.items()}
@@ -123,7 +132,7 @@ def export_command(
         print_json({"workflows": rows})
         return
     same = sum(text is None for text in texts.values())
-    note(f"{len(texts) - same} written, {same} unchanged" if found else "no workflows are registered")
+    note(f"{len(texts) - same} written, {same} unchanged" if found or code else "no workflows are registered")
 
 
 async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Workflow]:
@@ -197,7 +206,13 @@ def _matches_registered(file: Tree, registered: Tree) -> bool:
     return json_of(file) == json_of(registered)
 
 
-def _plan_options(command: Command) -> Command:
+reason_option: Final = click.option(
+    "--reason", default="", help="A note for the history of each workflow, such as the commit hash."
+)
+
+
+def target_options(command: Command) -> Command:
+    """Add the options that say where workflows are registered, and whether they become live."""
     for option in (
         on_option,
         click.option(
@@ -208,10 +223,18 @@ def _plan_options(command: Command) -> Command:
             help="The tenant to sync instead of your own. Repeat it to sync several.",
         ),
         click.option("--stage", "hold", is_flag=True, help="Register new versions without making them live."),
+    ):
+        command = option(command)
+    return command
+
+
+def _plan_options(command: Command) -> Command:
+    for option in (
+        target_options,
         click.option(
             "--prune",
             is_flag=True,
-            help="Delete the workflows that have no file, and old versions of the steps.",
+            help="Delete the workflows that have no file, and old versions of the code.",
         ),
         click.argument(
             "folder", required=False, type=click.Path(exists=True, file_okay=False, path_type=Path)
@@ -267,9 +290,7 @@ def plan_command(
     help="Apply even if that overwrites a manual change, breaks a caller, deletes a workflow that is in use, "
     "removes an access rule, changes a connection's type or database file, or duplicates a schedule.",
 )
-@click.option(
-    "--reason", default="", help="A note for the history of each workflow, such as the commit hash."
-)
+@reason_option
 @change_request_options
 @node_option
 @json_option
@@ -287,6 +308,30 @@ def apply_command(
     """Apply the plan. The help text is in commands/apply.py."""
     project = _project_in(folder)
     planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
+    apply_plan(
+        planner,
+        addresses,
+        tenants,
+        hold=hold,
+        force=force,
+        reason=reason,
+        as_json=as_json,
+        is_project=bool(project),
+    )
+
+
+def apply_plan(
+    planner: Planner,
+    addresses: list[str],
+    tenants: tuple[str, ...],
+    *,
+    hold: bool,
+    force: bool,
+    reason: str,
+    as_json: bool,
+    is_project: bool,
+) -> None:
+    """Make and apply a plan for each tenant, and print the result. With `is_project`, the JSON lists all resources."""
 
     async def plan_and_apply(client: Client) -> bool:
         await _check_level(client)
@@ -299,7 +344,7 @@ def apply_command(
             await applier.apply(plan.actions())
         finally:
             if as_json:
-                output.add(_plan_object(plan, applier.result_of, is_project=bool(project)))
+                output.add(_plan_object(plan, applier.result_of, is_project=is_project))
         _print_missing_secrets(plan)
         return bool(applier.blocked)
 
@@ -381,22 +426,12 @@ def _project_in(folder: Path | None) -> Project | None:
 
 def _read(
     path: Path | None, project: Project | None, on: dict[str, str], options: FolderSyncOptions
-) -> Callable[[Client], Coroutine[Any, Any, SyncPlan]]:
+) -> Planner:
     """Read the files, and return a function that plans them. Both end the command if a file is invalid."""
     if project is not None:
-        from cli.project.files import read_project  # These import much of the node.
-        from cli.project.plan import plan_project
+        from cli.project.files import read_project  # This imports much of the node.
 
-        files = read_project(project, on)
-        files.print_warnings()
-        exit_on_problems(files.problems)
-
-        async def plan_whole_project(client: Client) -> SyncPlan:
-            plan = await plan_project(client, files, options)
-            exit_on_problems(files.problems)
-            return plan
-
-        return plan_whole_project
+        return project_planner(read_project(project, on), options)
     assert path is not None
     folder = read_folder(path, on)
     folder.print_warnings()
@@ -415,6 +450,21 @@ def _read(
         return SyncPlan(await make_plan(client, folder, options))
 
     return plan_workflows
+
+
+def project_planner(files: ProjectFiles, options: FolderSyncOptions) -> Planner:
+    """Return a function that plans a project's files. Both end the command if a file is invalid."""
+    from cli.project.plan import plan_project
+
+    files.print_warnings()
+    exit_on_problems(files.problems)
+
+    async def plan_whole_project(client: Client) -> SyncPlan:
+        plan = await plan_project(client, files, options)
+        exit_on_problems(files.problems)
+        return plan
+
+    return plan_whole_project
 
 
 async def _check_level(client: Client) -> None:

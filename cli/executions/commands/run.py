@@ -1,6 +1,7 @@
 """Run a workflow and show its result.
 
-WORKFLOW is a JSON or YAML file, or `-` for standard input.
+WORKFLOW is a JSON or YAML file, or `-` for standard input. With --local, it can also be a Python file with one
+`@workflow` function. To run such a function on a cluster, `deploy` it, and then use --id.
 
 \b
 Examples:
@@ -167,7 +168,17 @@ def command(
         pairs.update(files)
     text: str | None = None
     inputs: dict[str, Any] | None = pairs
-    if file is not None:
+    local_packages = None
+    if file is not None and file.endswith(".py") and local and sample_file is None:
+        from cli.executions.local_packages import LocalPackages
+        from node.language.versions.layout import as_json as json_of
+
+        local_packages = LocalPackages(None)
+        function, *more = local_packages.workflows_in(Path(file)).values()
+        if more:
+            raise click.UsageError(f"{file} has several workflows; deploy it, and choose one with --id")
+        text, inputs = json_of(function.tree), apply_declared_types(pairs, function.source.value)
+    elif file is not None:
         source = read_workflow_file(file)
         print_source_warnings(file, source)
         text, inputs = json_named_after_file(file, source), apply_declared_types(pairs, source.value)
@@ -220,6 +231,7 @@ def command(
             allow_http=allow_http,
             allow_localhost=allow_localhost,
             proxies=proxies_of(http_proxy),
+            local_packages=local_packages,
         )
         finish(execution, None, as_json=as_json)
         return

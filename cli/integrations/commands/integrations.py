@@ -5,6 +5,7 @@ An integration is a Python package with the steps, connection types and triggers
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -23,6 +24,7 @@ from cli.integrations.package_upload import add_package
 from cli.ui.output import (
     abbreviate_list,
     age_text,
+    count_text,
     note,
     one_line,
     print_json,
@@ -212,8 +214,11 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
     rows = [
         ("package", package.pin, package.summary),
         ("added", age_text(package.added_at), f"by {package.added_by}"),
+        *(("workflow", id, "") for id in package.workflows),
         *_content_rows(package.described or {}),
     ]
+    if package.workflows and (others := [each for each in package.versions or () if each != package.version]):
+        rows.append(("other versions", abbreviate_list(others), ""))
     libraries = {f"{each['name']}=={each['version']}": each["license"] for each in package.wheels or ()}
     rows += [("library", pin, licence) for pin, licence in libraries.items() if pin != package.pin]
     rows += [("node", each.node, each.state) for each in package.nodes]
@@ -288,13 +293,22 @@ def _suggestion(source: str) -> str:
 
 
 def _rows(packages: Sequence[Package] | None) -> list[tuple[str, str, str, str]]:
-    """Return a row for each installed version, followed by the bundled versions that are not installed."""
+    """Return a row for each installed version, followed by the bundled versions that are not installed.
+
+    A package with workflows may have hundreds of versions, so only its newest one gets a row.
+    """
     rows = []
+    versions = Counter(each.name for each in packages or ())
     for each in packages or ():
+        if each.workflows and not each.newest:
+            continue
         integration = bundled.for_package(each.name)
         is_everywhere = all(node.state == "ready" for node in each.nodes)
         status = "installed" if is_everywhere else f"installed on {_ready(each)} nodes"
-        rows.append((integration.name if integration else each.name, each.version, status, each.summary))
+        summary = f"Workflows: {abbreviate_list(each.workflows)}" if each.workflows else each.summary
+        if each.workflows and (older := versions[each.name] - 1):
+            status += f", with {count_text(older, 'older version')}"
+        rows.append((integration.name if integration else each.name, each.version, status, summary))
     pins = {each.pin for each in packages or ()}
     status = "bundled" if packages is None else "available"
     missing = [each for each in bundled.integrations().values() if each.pin not in pins]

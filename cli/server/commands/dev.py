@@ -3,8 +3,9 @@
 In a project (see `thaiyyal-node init`), this starts one node and registers the project's workflows, Python steps and
 schedules. HTTP requests, secrets and integrations need no further setup. The data is stored in .thaiyyal/ between runs.
 
-Outside a project, this starts a temporary cluster of three nodes. Each node is a separate process, so you can stop one
-with `kill -9` and see how the cluster responds.
+Outside a project, give Python files or folders as PATH. This starts one temporary node, and deploys their workflows
+whenever you save them. Without PATH, this starts a temporary cluster of three nodes. Each node is a separate process,
+so you can stop one with `kill -9` and see how the cluster responds.
 
 You can also pass the options of `thaiyyal-node start`, such as --slots, --load or --no-allow-private, or set them in
 the [dev] table of thaiyyal.toml. Press Ctrl-C to stop.
@@ -12,6 +13,7 @@ the [dev] table of thaiyyal.toml. Press Ctrl-C to stop.
 \b
 Example:
   thaiyyal-node dev
+  thaiyyal-node dev shop.py
   thaiyyal-node dev --nodes 3 --verbose
 """
 
@@ -53,10 +55,11 @@ def _regions(context: click.Context, parameter: click.Parameter, text: str | Non
 
 
 @click.command(params=[*forwarded_options()])
+@click.argument("paths", metavar="[PATH]...", nargs=-1, type=click.Path(exists=True, path_type=Path))
 @click.option(
     "--nodes",
     type=click.IntRange(1, nodes_max),
-    help="Number of nodes.  [default: 1 in a project, otherwise 3]",
+    help="Number of nodes.  [default: 1 in a project or with PATH, otherwise 3]",
 )
 @click.option(
     "--workers", type=click.IntRange(0, nodes_max - 1), default=0, show_default=True,
@@ -84,6 +87,7 @@ def _regions(context: click.Context, parameter: click.Parameter, text: str | Non
 )
 @click.option("--verbose", "-v", is_flag=True, help="Show the nodes' logs.")
 def command(
+    paths: tuple[Path, ...],
     nodes: int | None,
     workers: int,
     regions: list[str],
@@ -95,7 +99,9 @@ def command(
     **forwarded: Any,
 ) -> None:
     project = find_project()
-    nodes = nodes or (1 if project else 3)
+    if project and paths:
+        raise click.UsageError("in a project, `dev` takes no PATH; put the Python files in workflows/")
+    nodes = nodes or (1 if project or paths else 3)
     _check_roles(nodes, workers, regions, witness)
     values = node_values(click.get_current_context(), project, config)
     host, port = parse_address(values.pop("api", "127.0.0.1:7410"))
@@ -117,7 +123,12 @@ def command(
         children = create_dev_nodes(directory, nodes, api_port or port or 7410, host, movable=bool(project))
         assign_regions(children, regions, witness)
         options, for_steps = start_arguments(values)
-        if project is None:
+        cluster: DevCluster
+        if paths:
+            from cli.server.dev_project import ScriptCluster
+
+            cluster = ScriptCluster(paths, children, workers, options, for_steps=for_steps, verbose=verbose)
+        elif project is None:
             cluster = DevCluster(children, workers, options, for_steps=for_steps, verbose=verbose)
         else:
             print(*(child.api for child in children), file=lock_file)

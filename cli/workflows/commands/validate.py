@@ -1,6 +1,7 @@
 """Check workflow files, and list each problem with its line.
 
-Without a file, all workflows of the current project are checked.
+A file is JSON, YAML, or Python with `@workflow` functions. Without a file, all workflows of the current project are
+checked.
 
 No workflow is run, and no node is needed. The steps of the bundled integrations are known, and so are the Python steps
 of the current project. With --cluster, a node also checks whether it could run the workflows now. The exit status is 1
@@ -9,14 +10,17 @@ if a file has a problem other than a warning.
 \b
 Example:
   thaiyyal-node validate workflows/order.json
+  thaiyyal-node validate shop.py
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -26,10 +30,11 @@ from cli.common.files import InvalidDocumentFile, read_workflow_file
 from cli.common.options import complete_file_path, json_option, node_option
 from cli.project.layout import find_project, source_files
 from cli.ui.hints import with_program_name
-from cli.ui.output import err_console, out_console, print_json
+from cli.ui.output import err_console, note, out_console, print_json
 from node.language.loading.json_positions import TextPosition
 
 if TYPE_CHECKING:
+    from cli.executions.local_packages import LocalPackages
     from node.errors import Problem
     from node.language.loading.source import WorkflowSource
 
@@ -40,7 +45,7 @@ _CLUSTER_ADVICE = {"advice": "Use --cluster to check it against the packages of 
 
 
 @click.command()
-@click.argument("files", metavar="[WORKFLOW.json]...", nargs=-1, shell_complete=complete_file_path)
+@click.argument("files", metavar="[FILE]...", nargs=-1, shell_complete=complete_file_path)
 @click.option(
     "--load",
     "modules",
@@ -66,6 +71,12 @@ def command(
     check = partial(_validate_on_cluster, addresses) if cluster else _local_validator(modules)
     reports: list[dict[str, Any]] = []
     for file in files:
+        if file.endswith(".py"):
+            found = _python_reports(file, modules, cluster=cluster)
+            reports += found
+            for report in () if as_json else found:
+                _show(report, is_workflow=True)
+            continue
         try:
             source = read_workflow_file(file)
         except InvalidDocumentFile as error:
@@ -77,8 +88,8 @@ def command(
         if not as_json:
             _show(reports[-1], is_workflow="nodes" in source.value)
     if as_json:
-        print_json(reports[0] if is_single else reports)
-    wrong = sum(1 for report in reports if not report.get("runs", report["valid"]))
+        print_json(reports[0] if is_single and len(reports) == 1 else reports)
+    wrong = len({report["file"] for report in reports if not report.get("runs", report["valid"])})
     if wrong:
         if not as_json:
             count = sum(len(report["problems"]) + len(report.get("obstacles", ())) for report in reports)
@@ -89,17 +100,51 @@ def command(
 
 
 def _project_workflows() -> tuple[str, ...]:
+    from cli.project.python_files import StepsInvalid, declares_workflows
     from cli.workflows.definition_files import form_of
 
     project = find_project()
-    if paths := list(filter(form_of, source_files(project.workflows) if project else ())):
+    try:
+        found = source_files(project.workflows) if project else ()
+        paths = [path for path in found if form_of(path) or declares_workflows(path)]
+    except StepsInvalid as error:
+        raise exits.Stop("\n".join(error.args), exits.NOT_OK) from None
+    if paths:
         return tuple(map(os.path.relpath, paths))
     raise click.UsageError(
         "name a workflow file, or run this command in a project that has files in workflows/"
     )
 
 
-def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
+def _python_reports(file: str, modules: tuple[str, ...], *, cluster: bool) -> list[dict[str, Any]]:
+    """Return a report for each workflow of a Python file, or one that says why the file cannot be imported."""
+    from cli.executions.local_packages import LocalPackages
+    from node.language.versions.layout import as_json
+
+    if cluster:
+        note(f"{file} is checked on this machine, because the cluster may not have its code")
+    packages = LocalPackages(None)
+    try:
+        workflows = packages.workflows_in(Path(file))
+    except exits.Stop as error:
+        found = re.fullmatch(r"(.+?):(\d+): (.*)", error.message, re.DOTALL)
+        place = TextPosition(int(found[2]), 1) if found else None
+        file, reason = (found[1], found[3]) if found else (file, error.message.removeprefix(f"{file}: "))
+        return [_unreadable_file_report(file, InvalidDocumentFile(file, reason, place))]
+    check = _local_validator(modules, packages)
+    reports = []
+    for id, workflow in workflows.items():
+        report = {"file": file, "workflow_id": id, **check(as_json(workflow.tree))}
+        for found in (*report["problems"], *report["warnings"]):
+            path, line = workflow.place_of(found["path"])
+            found |= {"file": str(path), "line": line, "column": 1}
+        reports.append(report)
+    return reports
+
+
+def _local_validator(
+    modules: tuple[str, ...], provided: LocalPackages | None = None
+) -> Callable[[str], Mapping[str, Any]]:
     """Return a function that validates a workflow in this process, and responds in the same format as a node."""
     from cli.executions.local_packages import LocalPackages, unavailable_pin_message
     from cli.executions.local_run import load_user_types
@@ -107,7 +152,7 @@ def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, A
     from node.features.integrations.sources import bundled
     from node.language.packages.pins import PACKAGE_STEP_HINT
 
-    user_types, packages = load_user_types(modules), LocalPackages(find_project())
+    user_types, packages = load_user_types(modules), provided or LocalPackages(find_project())
 
     def explained(payload: str, problem: Problem) -> dict[str, Any]:
         if unavailable := unavailable_pin_message(payload, problem.path):
@@ -159,7 +204,9 @@ def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, An
 
 def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
     def line(found: Mapping[str, Any], what: str) -> None:
-        where = report["file"] + (f":{found['line']}:{found['column']}" if found["line"] is not None else "")
+        where = found.get("file", report["file"]) + (
+            f":{found['line']}:{found['column']}" if found["line"] is not None else ""
+        )
         advice = f". {found['advice']}" if "advice" in found else ""
         out_console().print(f"{where}: {what}{found['message']}{advice}")
 
@@ -168,7 +215,8 @@ def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
         runs = {None: "", True: "; ready to run", False: "; cannot run on this cluster now"}[
             report.get("runs")
         ]
-        out_console().print(f"{report['file']}: valid, {count} step{'' if count == 1 else 's'}{runs}")
+        name = f" {report['workflow_id']} is" if "workflow_id" in report else ""
+        out_console().print(f"{report['file']}:{name} valid, {count} step{'' if count == 1 else 's'}{runs}")
     for name in report.get("integrations", ()):
         advice = with_program_name(f"thaiyyal-node integrations add {name}")
         out_console().print(

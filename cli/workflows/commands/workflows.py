@@ -43,6 +43,7 @@ from cli.ui.output import (
 )
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
+from cli.workflows.definition_files import code_of
 from cli.workflows.diff_and_merge import diff_command, merge_command
 from cli.workflows.folder_sync import export_command
 from cli.workflows.migrations import migrate_command, migrations_command
@@ -300,6 +301,8 @@ def show_command(
 ) -> None:
     """Show a workflow's definition, labels and required nodes.
 
+    For a code workflow, this prints its source. With --json, it prints the generated definition too.
+
     \b
     Example:
       thaiyyal-node workflows show order
@@ -340,7 +343,12 @@ def show_command(
     )
     for line in lines + use_lines(use):
         note(line)
-    print_json(workflow.payload)
+    if not (code := code_of(workflow.payload)):
+        print_json(workflow.payload)
+        return
+    note(one_line(f"packages: {', '.join(map('=='.join, workflow.packages.items()))}"))
+    for name, text in code.items():
+        click.echo("\n".join(map(strip_control_chars, [f"# {one_line(name)}", *text.splitlines()])))
 
 
 @command.command("delete")

@@ -80,7 +80,7 @@ def dev(project: Path, *options: str) -> Iterator[Dev]:
         )  # fmt: skip
     try:
         running = Dev(process, printed)
-        running.wait_for("Watching workflows/ and steps/ for changes")
+        running.wait_for("Watching .* for changes")
         yield running
     finally:
         process.send_signal(signal.SIGINT)

@@ -23,6 +23,7 @@ EVERYDAY = {
     "start",
     "run",
     "validate",
+    "deploy",
     "plan",
     "apply",
     "logs",
@@ -80,9 +81,9 @@ def examples_in(command: click.Command) -> list[list[str]]:
     return found
 
 
-def test_help_lists_at_most_33_entries() -> None:
+def test_help_lists_at_most_34_entries() -> None:
     top = {path for path in tree() if " " not in path}
-    assert len(top) <= 33
+    assert len(top) <= 34
     assert top - set(groups()) == EVERYDAY | {"graphql"}
 
 

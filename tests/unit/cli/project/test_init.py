@@ -37,7 +37,7 @@ async def test_init_creates_a_project_with_a_private_key(command: Command, tmp_p
 async def test_the_workflow_and_the_schedule_have_the_name_of_the_project(command: Command) -> None:
     await command("init", "My Shop")
     files = read_project(Project(Path("My Shop")), {})
-    assert (files.problems, list(files.workflows.files)) == ([], ["my-shop-order"])
+    assert (files.problems, list(files.workflows.files)) == ([], ["my-shop-order", "my-shop-fulfilment"])
     assert files.schedules["my-shop-daily-order"].content.definition.body.workflow == "my-shop-order"
 
 
@@ -50,7 +50,7 @@ async def test_validate_without_a_file_checks_the_project(
     result = await command("validate", "--json")
     assert (result.status, [each["file"] for each in json.loads(result.out)]) == (
         0,
-        ["../workflows/order.json"],
+        ["../workflows/fulfilment.py", "../workflows/order.json"],
     )
     Path("../workflows/broken.yaml").write_text("nodes: [")
     assert (await command("validate")).status == 1

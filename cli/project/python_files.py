@@ -1,0 +1,114 @@
+"""Reads Python files without running them, to find their workflows and the local modules that they import."""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import sys
+import warnings
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from cli.common import exits
+from cli.common.files import read_bytes, value_bytes_max
+from node.language.loading.source import SourceInvalid, decode_text
+
+_WORKFLOW_DECORATOR: Final = re.compile(
+    rb"^[ \t]*@(\w+\.)*workflow\b|^from thaiyyal\b.*\bworkflow as \w", re.MULTILINE
+)
+_ALWAYS_AVAILABLE: Final = sys.stdlib_module_names | {"thaiyyal"}
+
+
+class StepsInvalid(Exception):
+    """Python code cannot be read or imported. Each of the `args` is one problem, with its file and line."""
+
+
+class SourceFiles:
+    """Collects the files of a package. `contents` has them by their path below `root`, such as `steps/orders.py`.
+
+    `imports_libraries` says whether any file imports a module that is neither local nor always available.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.contents: dict[str, bytes] = {}
+        self.imports_libraries = False
+        self._size = 0
+
+    def add(self, paths: Sequence[Path]) -> None:
+        """Add files, and all local modules that they import, directly or not. Raises `StepsInvalid`."""
+        waiting = list(paths)
+        for path in waiting:  # The list grows during the loop.
+            name = path.relative_to(self.root).as_posix()
+            if name in self.contents:
+                continue
+            content = self.contents[name] = read_file(path)
+            self._size += len(content)
+            if self._size > value_bytes_max:
+                raise StepsInvalid(
+                    f"{path}: the code is larger than {value_bytes_max} bytes; move data files out of it"
+                )
+            if path.suffix == ".py":
+                package = PurePosixPath(name).parent.parts
+                waiting += self._files_of(package)
+                for module in _imported_modules(package, content):
+                    if module[0] not in _ALWAYS_AVAILABLE:
+                        waiting += (found := self._files_of(module))
+                        self.imports_libraries |= not found
+
+    def _files_of(self, module: Sequence[str]) -> list[Path]:
+        """Return the local files that Python runs to import a module."""
+        found = []
+        for size in range(1, len(module) + 1):
+            base = self.root.joinpath(*module[:size])
+            found += [each for each in (base / "__init__.py", Path(f"{base}.py")) if os.path.isfile(each)][:1]
+        return found
+
+
+def read_file(path: Path) -> bytes:
+    """Read a file. Python source becomes UTF-8 with LF endings, so that saving it on Windows is not a change."""
+    try:
+        content = read_bytes(str(path), value_bytes_max)
+    except exits.Stop as error:
+        raise StepsInvalid(error.message) from None
+    if path.suffix != ".py":
+        return content
+    try:
+        return decode_text(content).encode()
+    except SourceInvalid:  # The file may declare another encoding. Otherwise, importing it fails.
+        return content.replace(b"\r\n", b"\n")
+
+
+def declares_workflows(path: Path) -> bool:
+    """Return whether a Python file uses `@workflow`. The file may have syntax errors. Raises `StepsInvalid`."""
+    return path.suffix == ".py" and bool(_WORKFLOW_DECORATOR.search(read_file(path)))
+
+
+def module_name(root: Path, path: Path) -> str:
+    """Return the name under which a file is imported from `root`. Raises `StepsInvalid` if it has none."""
+    parts = path.relative_to(root).with_suffix("").parts
+    if wrong := [part for part in parts if not part.isidentifier()]:
+        rule = "a Python module name has only letters, digits and underscores"
+        raise StepsInvalid(f"{path}:1: rename {wrong[0]}, because {rule}")
+    if parts[0] in _ALWAYS_AVAILABLE:
+        raise StepsInvalid(f"{path}:1: rename {parts[0]}, because Python already has a module of that name")
+    return ".".join(parts).removesuffix(".__init__")
+
+
+def _imported_modules(package: Sequence[str], content: bytes) -> Iterator[Sequence[str]]:
+    """Yield the parts of each dotted name that a file of `package` imports. The last part need not be a module."""
+    nodes: Iterator[ast.AST] = iter(())
+    with suppress(SyntaxError, ValueError, RecursionError, MemoryError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        nodes = ast.walk(ast.parse(content))  # Errors are reported when the file is imported.
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            yield from (each.name.split(".") for each in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            base = package[: max(len(package) + 1 - node.level, 0)] if node.level else ()
+            yield from (
+                (*base, *filter(None, (node.module or "").split(".")), each.name) for each in node.names
+            )
