@@ -9,6 +9,7 @@ Start with `client.py`. This package imports nothing from the rest of the projec
     step_types.py   the `step_type` decorator, and how a function's parameters are filled
     workflows/      the `workflow` decorator, and the runtime of workflow functions
     testing.py      helpers that test a step package without a node
+    mypy.py         the mypy plugin that checks the calls of workflow functions
     api/            the API calls of each feature, such as `client.audit`
     contract/       connections, triggers and the other interfaces for step packages
     host/           the process that runs the code of a package

@@ -13,7 +13,7 @@ class ClientFiles(BuildHookInterface):  # type: ignore[misc]  # hatchling is a b
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         project = Path(self.root).resolve().parents[1]
-        for file in sorted(project.glob("thaiyyal/**/*.py")):
+        for file in [project / "thaiyyal/py.typed", *sorted(project.glob("thaiyyal/**/*.py"))]:
             name = file.relative_to(project)
             if name.parts[1] != "host":
                 build_data["force_include"][str(file)] = name.as_posix()

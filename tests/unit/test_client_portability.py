@@ -87,6 +87,7 @@ def test_the_wheel_has_only_the_client_and_follows_the_node(unpacked: Path) -> N
     node, client = project_in(ROOT), project_in(PROJECT)
     about = f"thaiyyal_client-{node['version']}.dist-info"
     assert {path.name for path in unpacked.iterdir()} == {"thaiyyal", about}
+    assert (unpacked / "thaiyyal" / "py.typed").exists()
     assert "Tag: py3-none-any" in (unpacked / about / "WHEEL").read_text()
     assert client["requires-python"] == node["requires-python"]
     assert set(client["dependencies"]) <= set(node["dependencies"])
@@ -107,6 +108,7 @@ def test_the_source_uses_only_declared_dependencies_and_portable_names(unpacked:
                 case ast.Attribute(ast.Name(module), name) if module in PORTABLE:
                     used.add(f"{module}.{name}")
     allowed = {"thaiyyal", *sys.stdlib_module_names} - UNIX_MODULES
+    allowed.add("mypy")  # Only mypy itself imports the plugin in thaiyyal/mypy.py.
     allowed |= {Requirement(each).name for each in project_in(PROJECT)["dependencies"]}
     allowed |= {f"{module}.{name}" for module, names in PORTABLE.items() for name in names.split()}
     allowed |= {"signal.ITIMER_REAL", "signal.setitimer"}  # They are used only where SIGALRM exists.

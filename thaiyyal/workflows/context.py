@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from thaiyyal.contract.invocation import Converter, converter_of_result, converter_of_type
-from thaiyyal.step_types import StepContext, StepFailed
+from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
 from thaiyyal.workflows.declarations import declaration_of
 from thaiyyal.workflows.function_run import FunctionRun, RestartRequested, stored_copy
@@ -24,10 +24,18 @@ _Call = Coroutine[Any, Any, _R]
 
 if TYPE_CHECKING:
 
+    class _ContextFirst(Protocol[_P, _R_co]):
+        """A step whose first parameter is `ctx`."""
+
+        def __call__(self, ctx: Any, *args: _P.args, **kwargs: _P.kwargs) -> _R_co: ...
+
     class _TakesContext(Protocol[_R_co]):
-        """A step with a keyword parameter `ctx`, which `ParamSpec` cannot remove from a signature."""
+        """A step with a later `ctx`. Pyright checks only its result, and mypy needs the plugin in thaiyyal/mypy.py."""
 
         def __call__(self, *args: Any, ctx: Any, **kwargs: Any) -> _R_co: ...
+
+    class ArgumentsDoNotMatchTheStep:
+        """The unawaitable type of a wrong call of a `_ContextFirst` step, which `_TakesContext` would accept."""
 
 
 @dataclass(frozen=True)
@@ -69,18 +77,24 @@ class WorkflowContext:
     @overload
     def call(self, step: str, /, **fields: Any) -> _Call[Any]: ...
     @overload
-    def call(
-        self, step: Callable[Concatenate[StepContext, _P], _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs
+    def call(  # type: ignore[overload-overlap]
+        self, step: _ContextFirst[_P, _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _Call[_R]: ...
+    @overload
+    def call(self, step: _ContextFirst[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _Call[_R]: ...
+    @overload
+    def call(
+        self, step: _ContextFirst[..., object], /, *args: Any, **kwargs: Any
+    ) -> ArgumentsDoNotMatchTheStep: ...
     @overload
     def call(self, step: Callable[_P, _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _Call[_R]: ...
     @overload
-    def call(self, step: _TakesContext[_Call[_R]], /, *args: Any, **kwargs: Any) -> _Call[_R]: ...
-    @overload
     def call(self, step: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _Call[_R]: ...
     @overload
+    def call(self, step: _TakesContext[_Call[_R]], /, *args: Any, **kwargs: Any) -> _Call[_R]: ...
+    @overload
     def call(self, step: _TakesContext[_R], /, *args: Any, **kwargs: Any) -> _Call[_R]: ...
-    def call(self, step: Any, /, *args: Any, **kwargs: Any) -> _Call[Any]:
+    def call(self, step: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Run a step, and return its result. Raises `CallFailed` if the step fails.
 
         `step` is a `@step_type` function, or the name of a built-in or integration step, such as `"http"`.
@@ -91,10 +105,18 @@ class WorkflowContext:
     @overload
     def undo(self, step: str, /, **fields: Any) -> Awaitable[None]: ...
     @overload
-    def undo(self, step: Callable[_P, Any], /, *args: _P.args, **kwargs: _P.kwargs) -> Awaitable[None]: ...
+    def undo(
+        self, step: _ContextFirst[_P, object], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> Awaitable[None]: ...
     @overload
-    def undo(self, step: _TakesContext[Any], /, *args: Any, **kwargs: Any) -> Awaitable[None]: ...
-    def undo(self, step: Any, /, *args: Any, **kwargs: Any) -> Awaitable[None]:
+    def undo(
+        self, step: _ContextFirst[..., object], /, *args: Any, **kwargs: Any
+    ) -> ArgumentsDoNotMatchTheStep: ...
+    @overload
+    def undo(self, step: Callable[_P, object], /, *args: _P.args, **kwargs: _P.kwargs) -> Awaitable[None]: ...
+    @overload
+    def undo(self, step: _TakesContext[object], /, *args: Any, **kwargs: Any) -> Awaitable[None]: ...
+    def undo(self, step: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Register a compensation: a call that is made if the execution fails or is cancelled.
 
         Compensations run after the function has ended, latest first. Awaiting the returned object is optional.
