@@ -248,6 +248,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Testing and releases:
           - reference/test-runs.md
           - reference/sample-files.md
+          - reference/pytest.md
           - reference/replay.md
           - reference/canary-analysis.md
           - reference/migrations.md

@@ -4,6 +4,7 @@
     world.py      virtual time, timers and task reports around the coordinator's state machine
     catalog.py    finds and compiles workflows
     steps.py      runs tasks, and calls the real steps or their mocks
+    functions.py  runs and replays workflow functions
     mocks.py      mocks, and the record of calls
     waits.py      describes the waits of an execution
 
@@ -30,11 +31,19 @@ def __getattr__(name: str) -> Any:
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.getgroup("thaiyyal").addoption(
+        "--replay-workflows",
+        action="store_true",
+        help="replay each workflow function at every await, and fail the test if it is not deterministic",
+    )
+
+
 @pytest.fixture
 def workflows(request: pytest.FixtureRequest) -> Iterator[Workflows]:
     """Run Thaiyyal workflows in this process, with virtual time and mocks."""
     from pytest_thaiyyal.fixture import Workflows
 
-    fixture = Workflows(request.path.parent)
+    fixture = Workflows(request.path.parent, replay=request.config.getoption("replay_workflows"))
     yield fixture
     fixture.close()

@@ -22,9 +22,12 @@ from node.errors import RequestInvalid, TooLarge
 from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.pins import custom_step_types_in
+from node.language.v2.steps.code import FUNCTION_PREFIX
 from pytest_thaiyyal.mocks import fail
-from thaiyyal import step_types
+from thaiyyal import StepTypeError, step_types, workflows
 from thaiyyal.contract.introspection import describe_step
+from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.definition import definition_of
 
 MOCKED_CHILD: Final = "pytest.child"
 """The type of the only step of a mocked child workflow. Its arguments are the child's inputs."""
@@ -33,7 +36,7 @@ _ANY_STEP: Final = {"schema": {"type": "object"}, "inputs": "first"}
 
 
 class Catalog:
-    """The workflows that a test can run by ID: those that it has added, and those of the enclosing project."""
+    """The workflows that a test can run by ID: imported functions, added files, and those of the enclosing project."""
 
     def __init__(self, folder: Path) -> None:
         self._added: dict[str, Mapping[str, Any]] = {}
@@ -49,6 +52,9 @@ class Catalog:
     def add(self, workflow: object) -> str:
         """Return the ID of a workflow. A file or a definition is remembered under that ID."""
         __tracebackhide__ = True
+        if declared := declaration_of(workflow):
+            self._added.pop(declared.name, None)
+            return declared.name
         default_id = "unnamed"
         if isinstance(workflow, Path) or (
             isinstance(workflow, str) and workflow.endswith((".json", ".yaml", ".yml"))
@@ -75,6 +81,11 @@ class Catalog:
         __tracebackhide__ = True
         if workflow_id in self._added:
             return self._added[workflow_id]
+        if declared := workflows.registered().get(workflow_id):
+            try:
+                return self._added.setdefault(workflow_id, definition_of(declared))
+            except StepTypeError as error:
+                fail(str(error))
         problems: list[str] = []
         if self._project is not None:
             folder = read_folder(self._project.workflows, {})
@@ -101,6 +112,7 @@ def compile_workflow(
     __tracebackhide__ = True
     tree = {key: value for key, value in definition.items() if key != "packages"}
     steps: dict[str, Any] = {}
+    functions: dict[str, Any] = {}
     packages: dict[str, PackageDescription] = {}
     missing = []
     nodes = tree["nodes"] if isinstance(tree.get("nodes"), list) else []
@@ -111,13 +123,19 @@ def compile_workflow(
             packages[integration.pin] = integration.description
         elif name in step_types.registered():
             steps[name] = describe_step(step_types.registered()[name])
+        elif (
+            name.startswith(FUNCTION_PREFIX) and name.removeprefix(FUNCTION_PREFIX) in workflows.registered()
+        ):
+            functions[name.removeprefix(FUNCTION_PREFIX)] = {}
         elif name in mocked:
             steps[name] = _ANY_STEP
         else:
             missing.append(
                 f"Import the module that declares {name}, or call workflows.mock({name!r}, RESULT)."
             )
-    own = msgspec.convert({"name": "tested", "version": "0", "steps": steps}, PackageDescription)
+    own = msgspec.convert(
+        {"name": "tested", "version": "0", "steps": steps, "workflows": functions}, PackageDescription
+    )
     try:
         compiled = language_compiler()(json.dumps(tree).encode(), {own.pin: own, **packages})
     except (RequestInvalid, TooLarge) as error:

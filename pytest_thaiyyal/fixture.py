@@ -17,14 +17,17 @@ from node.coordinator.state.executions.execution import Execution
 from node.errors import RequestInvalid, TooLarge
 from node.language import codec
 from node.language.values import Value
-from node.worker.python_steps.user_steps import from_result
+from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import Catalog, problems_text
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
-from thaiyyal import files, step_types
+from thaiyyal import files, workflows
+from thaiyyal.contract.invocation import converter_of_result
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.models import ExecutionFailed, parse_execution
+from thaiyyal.workflows.call_sites import step_declaration
+from thaiyyal.workflows.declarations import declaration_of
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
 
@@ -35,9 +38,10 @@ class Workflows:
     A workflow is given as a `@workflow` function, the path of a JSON or YAML file, a definition, or a workflow ID.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, replay: bool = False) -> None:
         """Create an empty engine. If `folder` is in a project, its steps and workflows are available."""
         self._runner = TaskRunner(Catalog(folder))
+        self._runner.functions.replays = replay
         self._numbers = itertools.count(1)
 
     @property
@@ -49,6 +53,15 @@ class Workflows:
     def secrets(self) -> dict[str, Any]:
         """The secrets that steps and templates read. A secret that is not in this dict has the value `***`."""
         return self._runner.secrets
+
+    @property
+    def replay(self) -> bool:
+        """Whether each function is replayed from its start whenever it resumes. A difference fails the test."""
+        return self._runner.functions.replays
+
+    @replay.setter
+    def replay(self, value: bool) -> None:
+        self._runner.functions.replays = value
 
     def run(self, workflow: object, /, **inputs: Any) -> Any:
         """Run a workflow to its end, and return its result. Raises `ExecutionFailed` unless it completes."""
@@ -126,7 +139,7 @@ class ExecutionHandle:
         self._runner, self._world, self._id = runner, runner.world, execution_id
 
     def __repr__(self) -> str:
-        return f"<{self.status} execution of {self._execution.workflow_id}, waiting for {self.waits_for}>"
+        return f"<{self._execution.workflow_id}: {', '.join([self.status, *self.waits_for[:3]])}>"
 
     @property
     def id(self) -> str:
@@ -164,11 +177,19 @@ class ExecutionHandle:
             )
             is_answerable = waits.startswith(("the signal", "the approval"))
             fail(f"workflow {x.workflow_id} waits forever for {waits}{hint if is_answerable else ''}")
-        view = view_of(x, self._runner.plans[x.plan].control(), nobody_runs, steps=True)
+        plan = self._runner.plans[x.plan].control()
+        view = view_of(x, plan, nobody_runs, steps=True)
         ended = parse_execution(files.from_json(execution_json(view)))
         if x.status != "completed":
             raise ExecutionFailed(ended)
-        return ended.final_output
+        declared = workflows.registered().get(x.workflow_id)
+        if declared is None or plan.code_step is None:
+            return ended.final_output
+        result, convert = (
+            to_plain(codec.decode(x.outputs[plan.code_step])),
+            converter_of_result(declared.function),
+        )
+        return result if convert is None or result is None else convert(result)
 
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""
@@ -229,9 +250,8 @@ def _name_of(target: object) -> str:
     __tracebackhide__ = True
     if isinstance(target, str):
         return target
-    for name, declared in step_types.registered().items():
-        if declared.function is target:
-            return name
+    if declared := step_declaration(target) or declaration_of(target):
+        return declared.name
     fail(f"{target!r} is neither a @step_type function nor a @workflow function; pass one, or a name")
 
 

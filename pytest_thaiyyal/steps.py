@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
+import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -31,17 +31,18 @@ from node.language.v2.steps.http_response_bodies import body_value
 from node.language.values import Value
 from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
+from pytest_thaiyyal.functions import FunctionHost, print_log
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.world import World, complete
-from thaiyyal import step_types
-from thaiyyal.api.workflows.names import split_name
+from thaiyyal import step_types, workflows
 from thaiyyal.contract.invocation import call_step
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
-from thaiyyal.host.channel import format_package_traceback, pack_body, pack_failure
+from thaiyyal.host.channel import pack_body, pack_failure
 from thaiyyal.host.wire import Failure
 from thaiyyal.testing import Context
 
 T = TypeVar("T")
+_ENGINE: Final = ("pytest_thaiyyal.", "thaiyyal.")
 _MOCKABLE: Final = ("http", "sub_workflow")
 _SETTINGS: Final = base.Settings(allow_http=True, allow_localhost=True, allow_private_ips=True)
 
@@ -52,6 +53,7 @@ class TaskRunner:
     def __init__(self, catalog: Catalog) -> None:
         self.catalog = catalog
         self.world = World(self._run)
+        self.functions = FunctionHost()
         self.mocks: dict[str, Mock] = {}
         self.calls: list[Call] = []
         self.secrets: dict[str, Any] = {}
@@ -66,9 +68,10 @@ class TaskRunner:
         compiled = compile_workflow(workflow_id, definition, self.mocks)
         assert compiled.full_plan is not None
         plan = self.plans[compiled.plan] = compiled.full_plan()
+        mocked_ids = self.mocks.keys() - {*plan.definition.step_types, *workflows.registered()}
         for step in plan.steps:
             if (
-                step.id in self.mocks
+                step.id in mocked_ids
                 and step.type not in _MOCKABLE
                 and not plan.definition.package_of(step.step)
             ):
@@ -97,6 +100,7 @@ class TaskRunner:
         return _outside_event_loop(lambda: loop.run(limited()))
 
     def close(self) -> None:
+        self.functions.close()
         if self._loop is not None:
             _outside_event_loop(self._loop.close)
 
@@ -129,7 +133,7 @@ class _TaskRun:
         if wait is None or wait.kind != "child":
             return result
         request = codec.decode(wait.data or b"")
-        workflow_id, _ = split_name(request["workflow_id"], None)
+        workflow_id = request["workflow_id"].partition("@")[0]
         self._prepare_child(workflow_id, self._plan.steps[wait.step].id, to_plain(request["inputs"]))
         # A test has one version of each workflow, which stands for every version and label.
         data = codec.encode({**request, "workflow_id": workflow_id, "version": None})
@@ -147,6 +151,11 @@ class _TaskRun:
     async def _call_step(self, step: base.Step, inputs: Sequence[Value]) -> Value:
         """Implement `Services.call_package`."""
         given, data = unpack(pack([to_plain(list(inputs)), to_plain(dict(step.data or {}))]))
+        if self._plan.code_step in self._plan.segments[self._task.segment].steps:
+            function = (self._plan.steps[self._plan.code_step].step.raw or {})["function"]
+            return self._value(
+                function, self._invoke(lambda: self._runner.functions.run_turn(function, data))
+            )
         ctx, name = self._context(step.id, given, data), step.type
         if name == MOCKED_CHILD:
             call = Call(self._workflow_id, data, self._now, step.id, self._task.execution_id)
@@ -254,7 +263,10 @@ class _TaskRun:
             if is_mock and isinstance(error, AssertionError):
                 raise pytest.fail.Exception(f"an assertion failed in a mock: {error}") from error
             if not isinstance(error, step_types.StepFailed):
-                print(format_package_traceback(error), file=sys.stderr)
+                trace = error.__traceback__
+                while trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith(_ENGINE):
+                    trace = trace.tb_next
+                traceback.print_exception(type(error), error, trace)
             found = msgspec.convert(unpack(pack_failure(error)), Failure)
         raise StepFailed(
             found.message,
@@ -269,10 +281,10 @@ class _TaskRun:
 
 
 class _StepContext(Context):
-    """The `ctx` of a step. It prints log lines, so that pytest shows them with a failure."""
+    """The `ctx` of a step. It prints its log lines, and its tokens are placeholders."""
 
     def log(self, message: str, /, **fields: Any) -> None:
-        print(message, *(f"{name}={value}" for name, value in fields.items()), file=sys.stderr)
+        print_log("log", message, fields)
 
     def token(self, audience: str, /) -> str:
         return "***"

@@ -37,12 +37,14 @@ def waits_of(state: State, x: Execution) -> Iterator[str]:
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             step = program.segments[attempt.segment].steps[0]
-            until = (
+            detail = (
                 f" until {datetime.fromtimestamp(attempt.due, UTC):%Y-%m-%d %H:%M:%S}" if attempt.due else ""
             )
+            if x.calls is not None and scope.body == program.call_body:
+                detail = f" at {x.calls.calls[scope.path[0]].location}{detail}"
             if attempt.stage == Stage.SIGNAL:
                 kind = "approval" if program.plan.step_types[step] == APPROVAL else "signal"
-                yield f"the {kind} {(attempt.name or '').removeprefix(f'{APPROVAL}:')!r}{until}"
+                yield f"the {kind} {(attempt.name or '').removeprefix(f'{APPROVAL}:')!r}{detail}"
             elif attempt.stage == Stage.CHILD and (child := state.executions.get(attempt.name or "")):
                 yield from (
                     f"{each} in the child workflow {child.workflow_id}" for each in waits_of(state, child)
@@ -50,7 +52,7 @@ def waits_of(state: State, x: Execution) -> Iterator[str]:
             elif attempt.stage not in (Stage.LOOP, Stage.DEAD):
                 names = program.first_steps if attempt.stage == Stage.TIMER else program.last_steps
                 kinds: dict[int, str] = {Stage.TIMER: "the timer of ", Stage.BACKOFF: "a retry of "}
-                yield f"{kinds.get(attempt.stage, '')}step {names[attempt.segment]}{until}"
+                yield f"{kinds.get(attempt.stage, '')}step {names[attempt.segment]}{detail}"
 
 
 def waits_text(state: State, x: Execution) -> str:

@@ -12,7 +12,7 @@ import pytest
 
 from pytest_thaiyyal import HttpResponse, world
 from tests.transcripts import transcribed
-from thaiyyal import ExecutionFailed, StepFailed, step_type, step_types
+from thaiyyal import ExecutionFailed, StepFailed, step_type
 
 Failed = pytest.fail.Exception
 PAY = {"method": "POST", "url": "https://pay.example/charges", "body": {"amount": "{{ inputs.amount }}"}}
@@ -21,12 +21,6 @@ PAY = {"method": "POST", "url": "https://pay.example/charges", "body": {"amount"
 @dataclass
 class Item:
     name: str
-
-
-@pytest.fixture(autouse=True)
-def own_registry(monkeypatch):
-    """Remove the step types of each test from the process afterwards."""
-    monkeypatch.setattr(step_types, "_registered", {})
 
 
 def step(id, type, policy=None, **data):
@@ -55,6 +49,7 @@ def test_a_month_passes_in_virtual_time(workflows):
     )
     execution = workflows.start(definition)
     workflows.advance(timedelta(days=29))
+    assert workflows.now - started == timedelta(days=29)
     assert (execution.status, execution.waits_for) == (
         "running",
         ["the timer of step wait until 2030-01-31 00:00:00"],
