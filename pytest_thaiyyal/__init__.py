@@ -13,7 +13,9 @@ pytest loads this module in every test run, so it imports the others only when a
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -25,9 +27,21 @@ if TYPE_CHECKING:
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
 
 
+@contextmanager
+def _without_assertion_rewriting() -> Iterator[None]:
+    """Suspend pytest's import hook, which would spend seconds on recompiling all packages of the plugin's wheel."""
+    hooks = [each for each in sys.meta_path if type(each).__name__ == "AssertionRewritingHook"]
+    sys.meta_path[:] = [each for each in sys.meta_path if each not in hooks]
+    try:
+        yield
+    finally:
+        sys.meta_path[:0] = hooks
+
+
 def __getattr__(name: str) -> Any:
     if name in __all__:
-        return getattr(import_module("pytest_thaiyyal.fixture"), name)
+        with _without_assertion_rewriting():
+            return getattr(import_module("pytest_thaiyyal.fixture"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
@@ -42,8 +56,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.fixture
 def workflows(request: pytest.FixtureRequest) -> Iterator[Workflows]:
     """Run Thaiyyal workflows in this process, with virtual time and mocks."""
-    from pytest_thaiyyal.fixture import Workflows
+    with _without_assertion_rewriting():
+        from pytest_thaiyyal.fixture import Workflows
 
-    fixture = Workflows(request.path.parent, replay=request.config.getoption("replay_workflows"))
+        fixture = Workflows(request.path.parent, replay=request.config.getoption("replay_workflows"))
     yield fixture
     fixture.close()

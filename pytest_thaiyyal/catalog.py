@@ -15,6 +15,8 @@ import msgspec
 
 from cli.common.files import read_workflow_file
 from cli.project.layout import find_project
+from cli.project.python_files import module_name
+from cli.project.steps_package import workflow_modules
 from cli.workflows.folder_files import read_folder
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
@@ -44,8 +46,8 @@ class Catalog:
         if self._project is not None:
             sys.path.insert(0, str(self._project.root))
             try:
-                for path in self._project.step_modules():
-                    import_module(f"steps.{path.stem}")
+                for path in (*self._project.step_modules(), *workflow_modules(self._project)):
+                    import_module(module_name(self._project.root, path))
             finally:
                 sys.path.remove(str(self._project.root))
 

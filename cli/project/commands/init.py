@@ -1,4 +1,4 @@
-"""Create a project with two workflows, a Python step, a schedule and a test.
+"""Create a project with two workflows, a Python step, a schedule and tests.
 
 NAME is the folder to create, or `.` for the current one. Existing files are never overwritten.
 

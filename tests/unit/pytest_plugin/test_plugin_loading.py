@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -34,3 +35,19 @@ def test_the_installed_plugin_loads_lazily_and_has_the_replay_option(tmp_path, o
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
     assert re.search(rf"^{summary} in", output, re.MULTILINE), output
     assert ("test_a.py:13: the function is not deterministic" in output) == bool(options)
+
+
+@pytest.mark.slow
+def test_the_tests_of_a_new_project_pass_and_find_its_workflows_by_id(tmp_path):
+    def run(program, *arguments, cwd):
+        command = [Path(sys.executable).with_name(program), *arguments]
+        return subprocess.run(command, cwd=cwd, capture_output=True, text=True).stdout
+
+    run("thaiyyal-node", "init", "shop", cwd=tmp_path)
+    output = run("pytest", "-q", cwd=tmp_path / "shop")
+    assert "\n5 passed in" in output, output
+    (tmp_path / "shop/test_by_id.py").write_text(
+        "def test(workflows):\n    assert workflows.run('shop-fulfilment', prices=[1]) == 'lost'\n"
+    )
+    output = run("pytest", "-q", "shop/test_by_id.py", cwd=tmp_path)
+    assert "\n1 passed in" in output, output
