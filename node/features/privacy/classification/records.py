@@ -16,6 +16,8 @@ from node.coordinator.interface.executions import (
     operation_of,
 )
 from node.coordinator.interface.state import (
+    CallHistory,
+    EventKind,
     Execution,
     InheritedProgress,
     Saga,
@@ -33,7 +35,7 @@ from node.language.v2.expressions.grammar import fields_read_in
 from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.classified_inputs import classes_of_input, hash_classified_keys
 from node.values.policy_keys import KEY_DIGEST, masked_item_keys
-from node.values.references import array_of, fields_of, items_of, object_of, text_of_element
+from node.values.references import array_of, fields_of, full_size, items_of, object_of, text_of_element
 
 _BY: Final = codec.encode("by")
 _PLAIN_DIGEST_BYTES: Final = 32
@@ -72,6 +74,13 @@ class RecordReencryptor:
             (whole, merge_classes(*self._recipe.marks.inputs.values())) for whole in self._offloaded_inputs()
         ]
         wanted += [(value, self._recipe.steps[step].brings) for step, value in self._x.outputs.items()]
+        if (history := self._x.calls) is not None:
+            wanted += [
+                (event.value, step.brings)
+                for event in history.events
+                if event.kind == EventKind.RESULT
+                and (step := self._by_id.get(history.calls[event.call].step))
+            ]
         for value, classes in wanted:
             if not await self._reencryptor.has_classes(value, classes):
                 return False
@@ -128,6 +137,8 @@ class RecordReencryptor:
             await self._encrypt_approval(approval)
         if x.saga is not None:
             await self._encrypt_saga(x.saga)
+        if x.calls is not None:
+            await self._encrypt_history(x.calls)
         x.error = self._encrypt_error(x.error)
         x.journal = [self._encrypt_entry(_without_input_hash(entry)) for entry in x.journal]
         if x.paused is not None and x.paused.by == BY_POLICY:
@@ -183,6 +194,24 @@ class RecordReencryptor:
             replace(each, error=self._encrypt_error(each.error) or each.error) for each in saga.failures
         ]
         saga.size = sum(map(len, saga.values()))
+
+    async def _encrypt_history(self, history: CallHistory) -> None:
+        """Encrypt the calls of a function. Their arguments get every class that the function may have read."""
+        reencryptor, every = self._reencryptor, self._recipe.classes
+        for call in history.calls:
+            call.item = await self._encrypt_item(call.item, every)
+            call.keys = call.keys and {
+                text: self._item_key(text, key, every) for text, key in call.keys.items()
+            }
+        for at, event in enumerate(history.events):
+            if event.kind in (EventKind.RESULT, EventKind.FAILURE):
+                step = self._by_id.get(history.calls[event.call].step)  # A migration may have removed it.
+                classes = step.result if step and event.kind == EventKind.RESULT else every
+                history.events[at] = replace(
+                    event, value=await reencryptor.reencrypt_value(event.value, classes)
+                )
+        history.session, history.signals = None, {}  # A retry or a fork uses neither.
+        history.size = full_size(history.values())
 
     async def _encrypt_scope(self, scope: Scope) -> None:
         for at, value in scope.outputs.items():

@@ -16,6 +16,8 @@ from node.coordinator.interface.approvals import ApprovalRequest
 from node.coordinator.interface.executions import DeadLetter, EntryKind, letter_id, operation_of
 from node.coordinator.interface.state import (
     Attempt,
+    CallHistory,
+    EventKind,
     Execution,
     LoopState,
     SavedLoopProgress,
@@ -33,6 +35,7 @@ PLACES: Final = {
     "tag": "tag",
     "result": "result of step",
     "item": "item of loop",
+    "arguments": "arguments of step",
     "state": "state",
     "signal": "signal",
     "question": "approval request of step",
@@ -138,6 +141,8 @@ def located_values_of(
         yield from (LocatedValue("result", step, value, entry.path) for step, value in entry.values.items())
         if entry.item:
             yield LocatedValue("item", "", entry.item, entry.path)
+    if x.calls is not None:
+        yield from _history_values(x.calls)
     yield from _journal_values(x)
     for dead_letter in dead_letters:
         yield LocatedValue(
@@ -198,6 +203,18 @@ def _in_arrays(
     for at in range(0, len(values), _ITEMS_PER_VALUE):
         if batch := list(filter(None, values[at : at + _ITEMS_PER_VALUE])):
             yield LocatedValue(place, step, array_of(batch), path)
+
+
+def _history_values(history: CallHistory) -> Iterator[LocatedValue]:
+    """Yield the arguments, results and errors of a function's calls."""
+    for number, call in enumerate(history.calls):
+        for name, value in fields_of(call.item) or ():
+            if text_of_element(name) == "item":
+                yield LocatedValue("arguments", call.step, value, (number,))
+    for event in history.events:
+        if event.kind in (EventKind.RESULT, EventKind.FAILURE):
+            place = "result" if event.kind == EventKind.RESULT else "error"
+            yield LocatedValue(place, history.calls[event.call].step, event.value, (event.call,), event.at)
 
 
 def _approval_values(approval: ApprovalRequest, step: str) -> Iterator[LocatedValue]:
