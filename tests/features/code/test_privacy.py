@@ -2,6 +2,7 @@
 
 import json
 import zipfile
+from contextlib import contextmanager
 
 import pytest
 
@@ -135,6 +136,7 @@ SHOP = """
 """
 
 
+@contextmanager
 def running(folder, *more):
     with embedded_node(folder / "n", *options(folder), *more) as node:
         with node.client() as client:
@@ -144,7 +146,8 @@ def running(folder, *more):
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    yield from running(tmp_path_factory.mktemp("classified"))
+    with running(tmp_path_factory.mktemp("classified")) as node:
+        yield node
 
 
 @pytest.fixture
@@ -238,7 +241,7 @@ def test_a_step_that_is_classified_later_is_reclassified_in_the_history(node, cl
 
 
 def test_encryption_at_rest_covers_the_history_across_a_key_rotation(tmp_path):
-    for node in running(tmp_path, "--encrypt-payloads"):
+    with running(tmp_path, "--encrypt-payloads") as node:
         who = "at-rest7391@example.org"
         with node.client() as client:
             id = client.start(workflow_id="unclassified", inputs={"who": who}).id
