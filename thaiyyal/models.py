@@ -199,6 +199,27 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True)
+class FunctionCall:
+    """A call that the function of a code workflow has made. `number` starts at 0.
+
+    `status` is `open`, `completed`, `failed` or `cancelled`, or `registered` for `ctx.undo`. The `result` of a failed
+    call is its error. `after_call` is the call after whose end the function made this one.
+    """
+
+    number: int
+    step: str
+    location: str
+    status: str
+    started_at: str
+    finished_at: str | None = None
+    after_event: int = 0
+    after_call: int | None = None
+    end_event: int | None = None
+    arguments: Any = None
+    result: Any = None
+
+
+@dataclass(frozen=True, slots=True)
 class BrokenCaller:
     """A step or schedule that a version change may break. `certain` means that it lacks a required input."""
 

@@ -28,6 +28,7 @@ from thaiyyal.errors import ApiError
 from thaiyyal.models import (
     Event,
     Execution,
+    FunctionCall,
     Page,
     Workflow,
 )
@@ -577,6 +578,10 @@ class SyncClient(BlockingClient):
     def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Return all events of an execution so far."""
         return self._wait(self._calls.history(execution_id, after=after))
+
+    def calls(self, execution_id: str, *, values: bool = True) -> tuple[FunctionCall, ...]:
+        """Return the calls that a workflow function has made so far. `values` includes arguments and results."""
+        return self._wait(self._calls.calls(execution_id, values=values))
 
     def events(self, execution_id: str, *, after: int = 0) -> Iterator[Event]:
         """Stream the events of an execution until it ends.

@@ -45,6 +45,7 @@ from thaiyyal.models import (
     Event,
     Execution,
     ExecutionFailed,
+    FunctionCall,
     Page,
     WaitTimeout,
     Workflow,
@@ -671,6 +672,18 @@ class Client:
             events += [parse_event(item) for item in response["events"]]
             position = response["next_after"]
         return tuple(events)
+
+    async def calls(self, execution_id: str, *, values: bool = True) -> tuple[FunctionCall, ...]:
+        """Return the calls that a workflow function has made so far. `values` includes arguments and results."""
+        calls: list[FunctionCall] = []
+        path = f"{await self._fixed_path(execution_id)}/calls"
+        query = {"limit": "500", "values": str(int(values))}
+        while True:
+            response = await self._connection.call("GET", path, query=query)
+            calls += [decode(FunctionCall, item) for item in response["calls"]]
+            if response["next_after"] is None:
+                return tuple(calls)
+            query["after"] = str(response["next_after"])
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[Event]:
         """Stream the events of an execution until it ends.

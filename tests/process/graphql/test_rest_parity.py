@@ -164,6 +164,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ("findOrigin", {"id": ids["loop"], "expression": "node.each"}),
         ("findPerson", {"subject": EMAIL}),
         ("findSecrets", {"texts": ["nothing", "say open sesame", "sesame-4711"]}),
+        ("calls", {"id": ids["loop"]}),
         ("history", {"id": ids["loop"]}),
         ("identity", {"workflow": "double", "step": "times"}),
         ("logs", {"id": ids["failed"]}),

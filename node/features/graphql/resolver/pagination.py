@@ -65,6 +65,7 @@ def _by(prop: str) -> Callable[[Json], Any]:
 PAGED: Final = {
     "listExecutions": PaginationSpec("executions", _by("cursor")),
     "getHistory": PaginationSpec("events", _by("seq"), next="next_after", after="after"),
+    "listCalls": PaginationSpec("calls", _by("number"), next="next_after", after="after"),
     "listDeadLetters": PaginationSpec("dead_letters", _by("id")),
     "listTenants": PaginationSpec("tenants", _by("tenant")),
     "listWorkflows": PaginationSpec("workflows", _by("id")),

@@ -195,6 +195,7 @@ ELSEWHERE = {
     "tests/features/privacy/subject_requests": "exportPerson searchPerson checkData",
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
+    "tests/features/code/test_call_list.py": "listCalls",
     "tests/features/backup": "getBackup",
     "tests/features/triggers/test_failure_handlers.py": "getFailureHandler",
     "tests/process/graphql/test_rest_parity.py, "

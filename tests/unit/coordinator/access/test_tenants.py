@@ -18,6 +18,7 @@ from node.coordinator.operations import (
     TerminateOperation,
 )
 from node.errors import NotFound
+from node.features.executions.calls.queries import ListCalls
 from node.features.executions.control.queries import operate
 from node.features.executions.explanations.why import explain_execution
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
@@ -59,6 +60,7 @@ BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
     "events": first_event,
     "why": lambda engine, id: explain_execution(engine, id),
     "definition": lambda engine, id: GetExecutionDefinition(id).execute(engine),
+    "calls": lambda engine, id: ListCalls(id, 0, 10, True).execute(engine),
     "cancel": lambda engine, id: engine.operations.cancel(id),
     "signal": lambda engine, id: engine.signals.send(id, "go", b"\xc0"),
     "pause": lambda engine, id: operate(engine, id, PauseOperation()),

@@ -1,0 +1,1 @@
+"""The calls that the function of a code workflow has made in one execution."""
