@@ -37,6 +37,7 @@ from node.features.editor.test_runs.planning.context import ComputeBudgetExceede
 from node.features.editor.test_runs.planning.derive import derive_test_run
 from node.features.editor.test_runs.planning.editor_workflow import (
     EditorWorkflow,
+    check_is_graph,
     parse_json_object,
     parse_workflow_json,
 )
@@ -177,6 +178,7 @@ def _build_context(
 
 def _editor_workflow(job: EditorJob) -> EditorWorkflow:
     tree = parse_workflow_json(job.workflow)
+    check_is_graph(tree, job.own)
     described = {
         name: step_type_of("", name, StepTypeDescription(schema=each)) for name, each in job.with_code.items()
     }

@@ -27,6 +27,7 @@ from node.language.steps.base import Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.steps.code import CODE
 from node.language.v2.steps.lifecycle import RACE
 from node.language.values import Value, from_json, with_floats
 from node.language.versions.calls import find_handlers
@@ -71,6 +72,19 @@ def parse_workflow_json(raw: bytes) -> dict[str, Any]:
         return tree
     typed = json.loads(raw, object_pairs_hook=_object_as_typed, parse_int=_int_as_typed)
     return tree | {key: typed[key] for key in tree if fold_key(key) in ("nodes", "edges")}
+
+
+def check_is_graph(tree: Mapping[str, Any], own_types: Collection[str]) -> None:
+    """Raise `LoadError` for a code workflow, because its steps cannot run without its function."""
+    nodes = tree.get("nodes")
+    if tree.get("language") != 2 or CODE in own_types or not isinstance(nodes, list):
+        return
+    if any(isinstance(node, dict) and node.get("type") == CODE for node in nodes):
+        text = (
+            "test runs and step previews are not available for a code workflow; "
+            "test its function with pytest, or deploy it and start an execution"
+        )
+        raise LoadError(f"workflow: {text}", [ValidationIssue("workflow", text)], code="request_invalid")
 
 
 def _object_as_typed(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

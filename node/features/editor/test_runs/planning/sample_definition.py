@@ -12,6 +12,7 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from node.features.editor.test_runs.planning.editor_workflow import check_is_graph
 from node.features.editor.test_runs.planning.samples import (
     MockedStep,
     Sample,
@@ -103,6 +104,7 @@ def build_sample_run(
     Raises `LoadError` for an invalid workflow or invalid inputs, and with the code `sample_invalid` if the sample does
     not fit.
     """
+    check_is_graph(tree, own)
     plan, absent = load_with_placeholders(tree, own, packages)
     workflow = plan.definition
     raise_sample_problems(_mismatches(plan, sample))
