@@ -132,7 +132,7 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
             add_code_workflows(files.workflows, [files.steps], on)
     except StepsInvalid as error:
         files.other_problems += error.args
-        files.has_invalid_steps = True
+        files.steps, files.has_invalid_steps = None, True
     files.calendars = dict(_read_resources(files, "calendar", project.calendars, _parse_calendar))
     files.schedules = dict(_read_resources(files, "schedule", project.schedules, _parse_schedule))
     for name, file in _read_resources(

@@ -215,8 +215,14 @@ def _report(
 
 def change_lines(changes: list[DefinitionChange]) -> Iterator[str]:
     """Format changes as lines that start with `+`, `-` or `~`."""
+    sources = [each for each in changes if each.of == "workflow" and each.field.startswith("source.")]
     for change in changes:
-        if change.of == "workflow" and change.field.startswith("source.") and change.kind == "changed":
+        if sources and (change.of, change.field) == (
+            "step",
+            "location",
+        ):  # The source diff shows the moved lines.
+            continue
+        if change in sources and change.kind == "changed":
             yield f"~ {change.field.removeprefix('source.')}"
             old, new = (str(text).splitlines() for text in (change.before, change.after))
             yield from (f"    {each}" for each in [*difflib.unified_diff(old, new, lineterm="", n=1)][2:])

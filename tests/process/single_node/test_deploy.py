@@ -197,6 +197,35 @@ def test_only_an_admin_adds_code_but_an_author_registers_code_that_is_there(node
     assert (run(author, "deploy", "a.py"), result(author, "a")) == ({"a": "live"}, 1)
 
 
+def test_a_registration_that_needs_approval_waits(node: EmbeddedNode) -> None:
+    tenant = node.new_tenant()
+    with tenant.client() as client:
+        client.access.put_rules(
+            '@id("a") @agree("1 of role:admin") forbid (principal, action == Action::"workflows:write", '
+            'resource == Workflow::"a") unless { principal in Role::"admin" };'
+        )
+    write({"a.py": notifier("a"), "b.py": notifier("b")})
+    ok(node.cli("deploy", "."))
+    assert run(as_author(tenant), "deploy", ".", status=7) == {"a": "waits", "b": "live"}
+
+
+def test_a_project_uses_its_libraries_on_a_node_and_in_a_local_run(
+    node: EmbeddedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("UV_FIND_LINKS", str(tmp_path / "wheels"))
+    make_wheel(tmp_path / "wheels", "rates", "RATE = 19", has_steps=False)
+    write(
+        {"thaiyyal.toml": "", "steps/_tax.py": "from rates import RATE", "workflows/b.json": flow("notify")}
+    )
+    write({"workflows/eu/a.py": notifier("a", "RATE", "from steps._tax import RATE")})
+    assert "steps/_tax.py:1: " in node.cli("apply").stderr
+    write({"pyproject.toml": '[project]\ndependencies = ["rates"]'})
+    assert json.loads(ok(run_cli("run", "workflows/eu/a.py", "--local", "--json")))["final_output"] == 19
+    ok(node.cli("apply"))
+    assert (result(node, "a"), result(node, "b")) == (19, 19)
+
+
 def test_a_new_project_has_a_code_workflow_that_apply_and_prune_manage(
     node: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,7 +21,7 @@ from node.language.catalogue.custom_steps import describe_package_step
 from node.language.classification.reads import flows_of
 from node.language.definition import Definition, LoadError
 from node.language.loading.loader import load
-from node.language.packages.descriptions import PackageDescription
+from node.language.packages.descriptions import PackageDescription, WorkflowDescription
 from node.language.packages.pins import pins_in
 from node.language.packages.placeholders import placeholder_packages_for
 from node.language.packages.schema_validation import validate_against_schema
@@ -328,3 +328,24 @@ def test_at_level_1_what_looks_like_a_template_is_a_text() -> None:
 )
 def test_bounds_files_and_times_are_checked(schema: dict[str, Any], fits: Any, does_not: Any) -> None:
     assert [len(validate_against_schema(schema, each)) for each in (fits, does_not)] == [0, 1]
+
+
+def test_the_steps_of_a_deployed_file_are_visible_only_with_its_pin_and_then_take_precedence() -> None:
+    def pins(*types: str, **named: str) -> tuple[str, ...]:
+        nodes = [{"id": f"s{at}", "type": each, "data": {"text": "a"}} for at, each in enumerate(types)]
+        return load({"language": 2, "nodes": nodes, "packages": named}, packages=shelf).packages
+
+    steps = dict.fromkeys(("acme.shout", "notify"), acme().steps["acme.shout"])
+    deployed = PackageDescription(
+        name="code-a", version="1", steps=steps, workflows={"a": WorkflowDescription()}
+    )
+    shelf, own = PackageCatalog([acme(), deployed]), {"code-a": "1"}
+    assert pins("acme.shout") == ("acme==1.0.0",)
+    assert pins("acme.shout", "notify", **own) == ("code-a==1",)
+    assert "notify" not in shelf.newest("steps")
+    with pytest.raises(LoadError, match="unknown step type"):
+        pins("notify")
+    with pytest.raises(
+        LoadError, match=r"packages\.code-a"
+    ):  # Both packages are needed, and have `acme.shout`.
+        pins("acme.shout", "acme.send", **own)

@@ -12,7 +12,7 @@ from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
-from node.feature_levels import PACKAGES_LEVEL
+from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.features.integrations.packages import state
 from node.features.integrations.packages.state import AddPackage, DropVersionsWith, RemovePackage
 from node.language.packages.descriptions import (
@@ -129,3 +129,14 @@ def test_only_old_workflow_versions_are_dropped_with_a_package_and_rollbacks_ski
     workflow = machine.state.workflows["order"]
     assert [each.version for each in workflow.versions] == [1, 3, 5]
     assert (workflow.effective_labels["live"].before, len(machine.state.definitions)) == ((1,), 3)
+
+
+def test_more_than_200_versions_need_the_feature_level_of_code_workflows():
+    machine = Machine()
+    row = uploaded(machine)
+    rows = [replace(row, described=replace(row.described, version=str(number))) for number in range(201)]
+    machine.state.level = LEVEL_0_23 - 1
+    machine.do(*[AddPackage(each, "") for each in rows])
+    assert len(machine.state.packages) == 200
+    machine.state.level = LEVEL_0_23
+    assert not refusal(machine, AddPackage(rows[-1], ""))
