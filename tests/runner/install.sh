@@ -17,6 +17,7 @@ install_program() {
   cloudevents) once events npm_package cloudevents@10.0.0 ;;
   console-build) [ -d web/node_modules ] || quiet_npm ci --prefix web ;;
   dap-client) once dap npm_package @vscode/debugadapter-testsupport@1.68.0 ;;
+  dbos) once dbos python_packages dbos==3.8.0 ;;
   focus-validator) once focus python_packages focus-validator==1.0.0 'multimethod<2' 'pandas<3' ;;
   graphql-clients) graphql_clients ;;
   kafka) once kafka kafka_jars ;;
@@ -41,6 +42,7 @@ install_program() {
   shell-tools) debian curl jq openssl unzip ;;
   ssh-keygen) debian openssh-client ;;
   sshd) debian openssh-client && unpack usr/sbin/sshd openssh-server libwrap0 libnss-wrapper ;;
+  temporal) conda temporal temporalio-cli=1.7.0 && once temporalio python_packages temporalio==1.38.0 ;;
   trestle) once trestle python_packages compliance-trestle==5.2.0 ;;
   valkey) conda valkey-server valkey-server ;;
   vault) conda vault vault ;;
