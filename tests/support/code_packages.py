@@ -19,7 +19,11 @@ def deploy(client, source, *, module="shop", version="1", register=True, **optio
             name=name,
         )
     described = client.packages.get(f"{name}=={version}").described["workflows"]
-    definitions = {id: each["definition"] | {"packages": {name: version}} for id, each in described.items()}
+    added = {
+        "packages": {name: version},
+        "source": {f"{module}.py": text},
+    }  # A package does not store the source.
+    definitions = {id: each["definition"] | added for id, each in described.items()}
     for definition in definitions.values() if register else ():
         client.register_workflow(definition, **options)
     return definitions
