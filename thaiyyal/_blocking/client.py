@@ -39,6 +39,7 @@ if TYPE_CHECKING:
         Evaluation,
         EvaluationScope,
         ExecutionSnapshot,
+        FunctionStack,
         Seq,
         ValueLineage,
     )
@@ -509,6 +510,10 @@ class SyncClient(BlockingClient):
         With `step`, the result includes that step's input and output.
         """
         return self._wait(self._calls.at(execution_id, seq, path=path, step=step))
+
+    def stack(self, execution_id: str, seq: Seq = "last") -> FunctionStack:
+        """Return the source lines and local variables of a code workflow after the event `seq`."""
+        return self._wait(self._calls.stack(execution_id, seq))
 
     def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]

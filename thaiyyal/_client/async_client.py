@@ -70,6 +70,7 @@ if TYPE_CHECKING:
         Evaluation,
         EvaluationScope,
         ExecutionSnapshot,
+        FunctionStack,
         Seq,
         TimeTravelCalls,
         ValueLineage,
@@ -570,6 +571,10 @@ class Client:
         With `step`, the result includes that step's input and output.
         """
         return await self._time_travel.at(execution_id, seq, path=path, step=step)
+
+    async def stack(self, execution_id: str, seq: Seq = "last") -> FunctionStack:
+        """Return the source lines and local variables of a code workflow after the event `seq`."""
+        return await self._time_travel.stack(execution_id, seq)
 
     async def evaluate(
         self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]

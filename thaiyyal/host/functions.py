@@ -9,9 +9,16 @@ from typing import Any, Final, cast
 
 from thaiyyal.host.steps import HostStepCall, current_call
 from thaiyyal.workflows import registered
+from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.inspection import replay
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
 
-_turns: Final = TurnHandler(lambda run: current_call.set(cast(HostStepCall, run)))
+
+def _capture_output(run: FunctionRun) -> None:
+    current_call.set(cast(HostStepCall, run))
+
+
+_turns: Final = TurnHandler(_capture_output)
 _sweep: asyncio.TimerHandle | None = None
 
 
@@ -21,6 +28,11 @@ def run_turn(name: str, request: Mapping[str, Any], call: HostStepCall) -> dict[
     if _sweep is None:
         _discard_idle()
     return response
+
+
+def replay_history(name: str, request: Mapping[str, Any], shows_tasks: bool) -> dict[str, Any]:
+    """Replay a history of the workflow `name`, without affecting the suspended function of that execution."""
+    return replay(registered()[name], request, shows_tasks=shows_tasks, prepare=_capture_output)
 
 
 def _discard_idle() -> None:

@@ -117,6 +117,12 @@ class HostServer:
                 if of not in self._readers:
                     raise StepFailed("the trigger failed before its events were acknowledged")
                 await self._readers[of].acknowledge(count)
+            case ["replay", name, request, shows_tasks]:
+                from thaiyyal.host.functions import (
+                    replay_history,  # Most packages have no workflow functions.
+                )
+
+                return replay_history(name, request, shows_tasks)
             case ["close"]:
                 for shared in self._connections.values():
                     shared.release()

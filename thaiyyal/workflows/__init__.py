@@ -8,6 +8,7 @@
     definition.py     builds the workflow definition, with one step for each call site
     turns.py          the messages between a node and a function, and the suspended functions of a process
     function_run.py   one function's calls, events and replay
+    inspection.py     replays a function outside a turn, and describes its local variables
     event_loop.py     the deterministic event loop
     guards.py         rejects nondeterministic calls, and interrupts a function that never yields
 

@@ -97,7 +97,8 @@ class FunctionRun:
         self.failed_at = 0
         self._mismatch = ""
         self._is_abandoned = self._is_cancelled = self._has_returned = False
-        self._main: asyncio.Task[None] | None = None
+        self.main: asyncio.Task[None] | None = None
+        self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
         self._log: Log | None = None
 
     # ---- turns
@@ -111,8 +112,8 @@ class FunctionRun:
         """
         self._log = log
         with Guards(self.loop, self._interrupt) as guards:
-            if self._main is None:
-                self._main = self.loop.create_task(self._run(make_context(self)), context=self.context)
+            if self.main is None:
+                self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
                 self._run_until_idle()
             for kind, number, at, value in events:
                 guards.progress()
@@ -152,8 +153,8 @@ class FunctionRun:
 
     def _receive(self, kind: int, number: int, value: Any) -> None:
         if kind == CANCELLATION:
-            if not self._has_returned and self._main is not None:
-                self._is_cancelled = self._main.cancel()
+            if not self._has_returned and self.main is not None:
+                self._is_cancelled = self.main.cancel()
             return
         call = self.open.pop(number, None)
         if call is None:
@@ -244,7 +245,7 @@ class FunctionRun:
             awaited = awaited.cr_await
 
     def _waiting_location(self) -> str:
-        frames = [] if self._main is None else list(self.frames_of(self._main))
+        frames = [] if self.main is None else list(self.frames_of(self.main))
         return self.location_of(frames[-1] if frames else None)
 
     # ---- timers
@@ -288,14 +289,14 @@ class FunctionRun:
         error: BaseException | None = None
         try:
             inputs = convert_inputs(self.declared.function, self.inputs)
-            self.result = stored_copy(
-                await self.declared.function(ctx, **inputs), "the result of the function"
-            )
+            coroutine = self.declared.function(ctx, **inputs)
+            self.frame = getattr(coroutine, "cr_frame", None)
+            self.result = stored_copy(await coroutine, "the result of the function")
         except BaseException as raised:
             error = raised
         self._has_returned, ended_at = True, self.received - 1
         while not self._is_abandoned and (
-            others := [each for each in self.loop.tasks if each is not self._main]
+            others := [each for each in self.loop.tasks if each is not self.main]
         ):
             for task in others:
                 task.cancel()

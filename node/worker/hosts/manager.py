@@ -14,6 +14,7 @@ import msgspec
 
 from node import clocks
 from node.errors import ThaiyyalError
+from node.language import codec
 from node.language.packages.descriptions import PackageDescription
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.hosts.connection_handle import ConnectionHandle
@@ -36,6 +37,7 @@ from node.worker.sandbox.socket_handoff import ports_max
 from node.worker.settings import WorkerSettings
 from node.worker.shared_limit import SharedLimit
 from thaiyyal.contract.invocation import partition_chars_max
+from thaiyyal.contract.serialization import pack
 
 readings_max: Final = 32
 """The maximum triggers or partitions per host. At most three quarters of a node's hosts read triggers."""
@@ -110,6 +112,18 @@ class HostManager:
             self.host_for(self.key_for(pin, session)), session, copy.copy(connection), "test"
         )
         return operation.output_filter.text(await operation.result(str))
+
+    async def replay(self, pin: str, tenant: str, workflow: str, step: str, *arguments: Any) -> Any:
+        """Replay a function in the host that its step would use. See thaiyyal/workflows/inspection.py."""
+        await self._catch_up(tenant)
+        session = _standalone_session(tenant, workflow, step)
+        operation = HostOperation(
+            self.host_for(self.key_for(pin, session)), session, None, "replay", *arguments
+        )
+        response = await operation.result(dict[str, Any])
+        return codec.decode(
+            operation.output_filter.redactor_for(pack(response)).value(codec.encode(response))
+        )
 
     async def partitions(self, source: PackageTrigger) -> list[str]:
         """Return the trigger's partition names, or `[""]` if it is not partitioned."""

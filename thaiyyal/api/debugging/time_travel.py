@@ -1,4 +1,4 @@
-"""Time travel: the implementation and result types of `Client.at`, `evaluate` and `lineage`.
+"""Time travel: the implementation and result types of `Client.at`, `stack`, `evaluate` and `lineage`.
 
     found = await client.evaluate(id, "node.discount.total < 0", first=True)
     snapshot = await client.at(id, found.at)
@@ -153,6 +153,35 @@ class ValueLineage:
             yield from source.walk()
 
 
+@dataclass(frozen=True, slots=True)
+class FunctionFrame:
+    """One function on the stack of a task. `locals` is a mask if the caller may not see the values."""
+
+    file: str
+    line: int
+    function: str
+    source: str
+    locals: Any
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionTask:
+    """An asyncio task of a workflow function, with its outermost frame first."""
+
+    frames: tuple[FunctionFrame, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionStack:
+    """The tasks of a workflow function after the event `at`. `problem` says why it could not be replayed."""
+
+    at: int
+    outcome: str | None
+    tasks: tuple[FunctionTask, ...]
+    problem: str | None
+    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+
 class TimeTravelCalls:
     """Implements the time travel and debug bundle methods of `Client`."""
 
@@ -168,6 +197,11 @@ class TimeTravelCalls:
             query["step"] = step
         route = _route(execution_id, f"at/{quote(str(seq), safe='')}")
         return parse_snapshot(await self._connection.call("GET", route, query=query))
+
+    async def stack(self, execution_id: str, seq: Seq) -> FunctionStack:
+        """See `Client.stack`."""
+        route = _route(execution_id, f"at/{quote(str(seq), safe='')}/stack")
+        return decode(FunctionStack, await self._connection.call("GET", route))
 
     async def evaluate(
         self, execution_id: str, expression: str, where: EvaluationScope, *, first: bool

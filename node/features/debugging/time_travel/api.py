@@ -21,10 +21,13 @@ from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
-from node.feature_levels import RECORDING_LEVEL
+from node.errors import Conflict
+from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.features.debugging.recordings.process.pool import recording_level_error
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,
+    FunctionStack,
+    GetFunctionStack,
     GetStateAtEvent,
     GetValueLineage,
     StateAtEventResponse,
@@ -105,14 +108,27 @@ async def get_state_at_event(
 
     `seq` is the event's sequence number, or `last` for the last event that can be shown.
     """
-    seq = call.parameters["seq"]
-    if seq != "last" and not re.fullmatch(_NUMBER, seq):
-        raise ApiError(
-            "invalid_value", f"an event must be specified by its `seq` or as `last`, not {seq[:50]!r}"
-        )
-    at = None if seq == "last" else int(seq)
+    at = _event_of(call)
     leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None)
     return await _query_and_render(call, leader_query, state_at_event_json)
+
+
+@Route(
+    "GET /v1/executions/{id}/at/{seq}/stack",
+    "getFunctionStack",
+    Permission.READ,
+    problems=_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_function_stack(call: Call) -> FunctionStack:
+    """Get the source lines and local variables of a code workflow after one of its events.
+
+    `seq` is the event's sequence number, or `last`. The function is replayed, which makes no call.
+    """
+    at, id = _event_of(call), await _recorded_id(call)
+    if call.node.level() < LEVEL_0_23:
+        raise Conflict(f"code workflows require cluster feature level {LEVEL_0_23}: upgrade all nodes first")
+    return await call.call_leader(GetFunctionStack(id, at))
 
 
 @Route(
@@ -143,6 +159,15 @@ async def find_lineage(call: Call, body: OriginBody) -> AnyReply:
     """Trace where the value of an expression came from, at an event of an execution."""
     leader_query = GetValueLineage(await _recorded_id(call), body.expression, body.at, body.path, body.step)
     return await _query_and_render(call, leader_query, lineage_json)
+
+
+def _event_of(call: Call) -> int | None:
+    seq = call.parameters["seq"]
+    if seq != "last" and not re.fullmatch(_NUMBER, seq):
+        raise ApiError(
+            "invalid_value", f"an event must be specified by its `seq` or as `last`, not {seq[:50]!r}"
+        )
+    return None if seq == "last" else int(seq)
 
 
 async def _recorded_id(call: Call) -> str:

@@ -32,6 +32,7 @@ def query(types: GraphqlTypeRegistry, operations: Mapping[str, ApiOperation]) ->
         **{
             name: _with_computed_cost(operations[name].field()) for name in ("evaluateAtMoment", "findOrigin")
         },
+        "functionStack": _with_computed_cost(operations["getFunctionStack"].field()),
     }
 
 

@@ -196,6 +196,7 @@ ELSEWHERE = {
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/debugging/bundles": "getBundle",
     "tests/features/code/test_call_list.py": "listCalls",
+    "tests/features/code/test_debugging.py": "getFunctionStack",
     "tests/features/backup": "getBackup",
     "tests/features/triggers/test_failure_handlers.py": "getFailureHandler",
     "tests/process/graphql/test_rest_parity.py, "
