@@ -11,12 +11,14 @@ import contextlib
 import heapq
 import math
 import random
+import re
 import reprlib
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from dataclasses import dataclass
+from itertools import repeat
 from types import FrameType
 from typing import Any, Final
 
@@ -78,6 +80,9 @@ class FunctionRun:
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = request["inputs"]
         self._seed: str = request["seed"]
+        self._is_fork = (
+            self._seed != self.execution_id
+        )  # Its history begins with the calls of other executions.
         self._random: random.Random | None = None
         self._recorded: list[list[Any]] = request["calls"]
         self._recorded_events: int = request["received"]
@@ -198,8 +203,8 @@ class FunctionRun:
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
-        elif (expected := self._recorded[number][:2]) != [step, arguments] and not _equal_with_nan(
-            expected, [step, arguments]
+        elif (expected := self._recorded[number][:2]) != [step, arguments] and not _is_equivalent(
+            expected, [step, arguments], self.execution_id if self._is_fork else ""
         ):
             self._differs(location, f"its call {number + 1} is now {_describe(step, arguments)}", number)
             raise _Abandoned
@@ -372,7 +377,8 @@ class FunctionRun:
 
     def _check_replay(self) -> None:
         """Compare the function with its history, after an event that an earlier turn has already passed on."""
-        if self.outcome and not self._has_recorded_end:
+        may_end = self._has_recorded_end or (self._is_fork and self.received == self._recorded_events)
+        if self.outcome and not may_end:
             text = f"it now fails with {self.failure.message!r}" if self.failure else "it now ends early"
             self._differs(self.sites.location, text, self.calls if self.calls < len(self._recorded) else None)
         if self.received < self._recorded_events:
@@ -432,13 +438,18 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
             pending += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
 
 
-def _equal_with_nan(first: Any, second: Any) -> bool:
+def _is_equivalent(first: Any, second: Any, fork_id: str) -> bool:
+    """Compare a recorded value with a new one. NaN equals NaN, and the ID of a fork equals that of its origins."""
+    if fork_id and isinstance(first, str) and isinstance(second, str) and fork_id in second:
+        head, *rest = map(re.escape, second.split(fork_id))
+        pattern = head + r"(?P<id>\S{1,300})" + "(?P=id)".join(rest)
+        return first == second or re.fullmatch(pattern, first) is not None
     if isinstance(first, dict) and isinstance(second, dict):
         return first.keys() == second.keys() and all(
-            _equal_with_nan(first[key], second[key]) for key in first
+            _is_equivalent(first[key], second[key], fork_id) for key in first
         )
     if isinstance(first, list) and isinstance(second, list):
-        return len(first) == len(second) and all(map(_equal_with_nan, first, second))
+        return len(first) == len(second) and all(map(_is_equivalent, first, second, repeat(fork_id)))
     return bool(first == second) or all(
         isinstance(each, float) and math.isnan(each) for each in (first, second)
     )

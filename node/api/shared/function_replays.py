@@ -23,7 +23,7 @@ from node.language import codec
 from node.language.definition import LoadError
 from node.language.inputs import bind_inputs
 from node.language.loading.loader import load
-from node.language.messages import StepError
+from node.language.messages import NewDataKey, StepError
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.pins import pins_in
 from node.language.policies.node_labels import placeholder_step_types
@@ -96,9 +96,12 @@ class FunctionReplayer:
         self._leader = leader
         self._slots = asyncio.Semaphore(replays_max)
 
-    async def replay(self, x: Execution, definition: bytes, *, shows_tasks: bool = False) -> FunctionReplay:
+    async def replay(
+        self, x: Execution, definition: bytes, *, shows_tasks: bool = False, new_key: NewDataKey | None = None
+    ) -> FunctionReplay:
         """Replay all events of `x.calls` on the code that a canonical definition pins, for the current caller.
 
+        `new_key` is the key row of a fork that does not exist yet, which has encrypted the caller's own inputs.
         If the result has classified values, they are masked, or else the read is audited. Raises `Conflict` if the
         definition has no installed function or rejects the inputs, and `Unavailable` if the host fails.
         """
@@ -109,7 +112,8 @@ class FunctionReplayer:
         async with self._slots:
             stored = await self._without_tenant_encryption(x.tenant, stored)
             locks = sorted(await asyncio.to_thread(key_scopes_in, stored))
-            keys = await self._class_keys(x.tenant, locks)
+            seeds = {} if new_key is None else {new_key.id: new_key.seed}
+            keys = await self._class_keys(x.tenant, locks, seeds)
             if isinstance(keys, str):
                 text = f"the function has read data that is no longer available: {keys}"
                 return FunctionReplay(error=StepError(DATA_ERASED, text, None, retryable=False), mask=keys)
@@ -126,6 +130,7 @@ class FunctionReplayer:
                     getattr(failed, "code", "invalid response") if locks else failed
                 )  # It may quote values.
                 raise Unavailable(f"{pin} could not replay the function: {reason}") from None
+        locks = [lock for lock in locks if lock.row not in seeds]
         masked = await self._mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
         cipher = self.node.vault.encryptor(x.tenant) or NO_ENCRYPTION
         tasks = [
@@ -153,18 +158,21 @@ class FunctionReplayer:
         except DecryptionFailed as error:
             raise Unavailable(f"a value cannot be read: {error}") from None
 
-    async def _class_keys(self, tenant: str, locks: list[KeyScope]) -> ClassKeys | str | None:
+    async def _class_keys(
+        self, tenant: str, locks: list[KeyScope], seeds: dict[bytes, bytes]
+    ) -> ClassKeys | str | None:
         """Return the node's own keys for the locks, or the mask of data that is erased or retained only for a hold."""
         if not locks:
             return None
-        state, data, wanted = self._leader.state, classified_data(self._leader.state), _classified(locks)
+        state, data = self._leader.state, classified_data(self._leader.state)
+        wanted = [lock for lock in _classified(locks) if lock.row not in seeds]
         with acting_as(None):
             released = await data.release_keys(self._leader, tenant, wanted, ())
         for lock, why in zip(wanted, released.whys, strict=True):
             row = data.key_row(state, lock.row[:ROW_BYTES])
             if why is not None or (row is not None and row.is_barred):
                 return mask(lock.classes, why or "held")
-        return ClassKeys(self.node.vault.class_key(tenant) or b"", parts=released.parts)
+        return ClassKeys(self.node.vault.class_key(tenant) or b"", seeds=seeds, parts=released.parts)
 
     async def _mask_for_caller(self, tenant: str, locks: list[KeyScope]) -> str:
         """Return the mask for all values, or "" if the caller may see every data class that the function has read."""

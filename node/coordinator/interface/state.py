@@ -11,7 +11,7 @@ from node.coordinator.state.effects import (
     StartAccepted,
     no_effects,
 )
-from node.coordinator.state.executions.call_history import CallHistory, EventKind
+from node.coordinator.state.executions.call_history import NEVER, Call, CallEvent, CallHistory, EventKind
 from node.coordinator.state.executions.execution import (
     LIVE,
     PHASE_MASK,

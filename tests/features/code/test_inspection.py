@@ -4,7 +4,7 @@ from thaiyyal.workflows import inspection, registered
 
 
 def replayed(events=(), calls=(), **inputs):
-    request = {"execution_id": "x", "seed": "s", "started_at": 0, "inputs": inputs, "has_ended": False}
+    request = {"execution_id": "x", "seed": "x", "started_at": 0, "inputs": inputs, "has_ended": False}
     request |= {"calls": list(calls), "events": list(events), "received": len(events) if calls else -1}
     return inspection.replay(registered()["main"], request, shows_tasks=True)
 

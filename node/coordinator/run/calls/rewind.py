@@ -12,7 +12,7 @@ from node.values.references import full_size
 
 
 def begin_function(t: Transition, x: Execution, program: Program) -> None:
-    """Create the history when the `code` step is reached, or rewind it if the execution is retried."""
+    """Create the history when the `code` step is reached, or rewind it if the execution is retried or forked."""
     if x.calls is None:
         x.calls = CallHistory(x.id, t.now)
         return
@@ -41,13 +41,18 @@ def rewound(
             for each in later
             if each.call < len(calls) and not _gave_signal_back(history.calls[each.call], program)
         ]
-    ended = {event.call for event in events}
+    ended, pending = {event.call for event in events}, set(history.to_reopen)
     found = CallHistory(history.seed, history.started_at, calls, events, received)
     found.to_reopen = [
         number
         for number, call in enumerate(calls)
-        if number not in ended and program.call_segments.get(call.step) not in program.undo_of
+        if number not in ended
+        and (program.call_segments.get(call.step) not in program.undo_of or number in pending)
     ]
+    found.origin_events, found.timers_left = (
+        min(history.origin_events, len(events)),
+        dict(history.timers_left),
+    )
     found.size = full_size(found.values())
     if any(event.kind == EventKind.CANCELLATION for event in events):
         found.cancellation = history.cancellation

@@ -18,7 +18,14 @@ from node.coordinator.run.sagas.cancellation import STOPPED, return_signals, tak
 from node.coordinator.run.sagas.compensations import add_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
-from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, SegmentPhase, Stage
+from node.coordinator.state.executions.execution import (
+    Attempt,
+    Execution,
+    InheritedProgress,
+    LoopBody,
+    SegmentPhase,
+    Stage,
+)
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Compensation
@@ -126,7 +133,8 @@ def _start_call(t: Transition, x: Execution, program: Program, history: CallHist
     call, body, path = history.calls[number], program.call_body, (number,)
     segment, item = program.call_segments[call.step], with_outer(call.item, None)
     if segment in program.undo_of:
-        add_compensation(t, x, place_key(call.step, path), Compensation(call.step, path, 0, item=item))
+        if call.after > history.origin_events:
+            add_compensation(t, x, place_key(call.step, path), Compensation(call.step, path, 0, item=item))
         return
     if call.cancelled_after != NEVER:
         add_event(t, x, history, EventKind.STOPPED, number)
@@ -134,6 +142,8 @@ def _start_call(t: Transition, x: Execution, program: Program, history: CallHist
     phases = bytearray(_SKIPPED * program.scope_size[body])
     phases[program.local[segment]] = SegmentPhase.UNRESOLVED
     scope = LoopBody(body, path, phases, 1, {}, {}, {}, item, item_keys=call.keys)
+    if history.timers_left and number in history.timers_left:
+        scope.brought = {segment: InheritedProgress(left_s=history.timers_left.pop(number))}
     if x.scopes is None:
         x.scopes = {}
     x.scopes[body, path] = scope

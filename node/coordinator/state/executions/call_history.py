@@ -70,6 +70,10 @@ class CallHistory(Struct, array_like=True):
     cancellation: str | None = None  # the message of the execution's cancellation, once that is requested
     signals: dict[int, tuple[str, bytes]] = {}  # by call: signals whose event the function has not received
     to_reopen: list[int] = []  # calls that start again after the next turn, in a retry or a fork
+    origin_events: int = (
+        NEVER  # a fork leaves the compensations of calls with `after` up to this to its origin
+    )
+    timers_left: dict[int, float] = {}  # by call: the remaining seconds of the timers that a fork continues
 
     def values(self) -> Iterator[bytes]:
         """Yield every stored value."""

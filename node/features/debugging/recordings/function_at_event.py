@@ -33,5 +33,5 @@ class FunctionAtEventJob(RecordingJob[FunctionAtEvent], frozen=True):
             return FunctionAtEvent(seq, problem="the workflow is not a code workflow")
         if not definition.payload:
             return FunctionAtEvent(seq, problem="the definition of the workflow is no longer stored")
-        x = timeline.after(timeline.turn_of(seq))
+        x = timeline.after(timeline.turn_completed_at(seq))
         return FunctionAtEvent(seq, encode_execution(replace(x, journal=[])), definition.payload)

@@ -40,6 +40,9 @@ from node.language.messages import ControlPlan
 _CHECKPOINT_MOVES_MIN: Final = 128
 _CHECKPOINT_BYTES_PER_MOVE: Final = 1024
 """The checkpoint memory budget per move. Large executions therefore have fewer checkpoints."""
+_OUTCOMES: Final = frozenset(
+    {"step_completed", "step_failed", "attempt_failed", "step_dead_lettered", "dead_letter_resolved"}
+)
 
 ResultKind = Literal["ran", "failed", "caught", "given", "kept"]
 """How a step got its result.
@@ -134,6 +137,23 @@ class Timeline:
     def turn_of(self, seq: int) -> int:
         """Return the index of the turn that produced event `seq`, which must be between 1 and `last`."""
         return bisect_left(self.turns, seq, key=lambda turn: turn.last)
+
+    def decisive_event(self, number: int) -> int:
+        """Return the event from which a turn counts as complete. The run rule derives the turn's later events."""
+        turn = self.turns[number]
+        for event in reversed(self.events[turn.first - 1 : turn.last]):
+            if (
+                event.type in _OUTCOMES
+                or event.detail.get("given") is True
+                or (number, event.type) == (0, "step_waiting")
+            ):
+                return event.seq
+        return turn.first
+
+    def turn_completed_at(self, seq: int) -> int:
+        """Return the last turn that is complete at event `seq`, or else the first turn."""
+        number = self.turn_of(seq)
+        return number if seq >= self.decisive_event(number) else max(number - 1, 0)
 
     def settled_after(self, turn: int) -> int:
         """Return the last turn that follows `turn` at the same time without producing an event.

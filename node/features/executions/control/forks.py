@@ -1,7 +1,7 @@
 """Creates forks: validates the request like a start, builds the fork's record, and proposes it.
 
 A fork from a step is built here, from the record of the original execution. If that record is not enough, or the fork
-starts from an event, a `ForkPlanner` computes it from the recording.
+starts from an event, or the workflow is code, a `ForkPlanner` computes it from the recording.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from node.api.shared.function_replays import DATA_ERASED, FunctionReplayer
 from node.authorization.permissions import Permission
 from node.caller import current_caller
 from node.cluster.classified_data import classified_data
@@ -224,7 +225,7 @@ async def _prepare(
     inputs, state_uses = await _bind_inputs(coordinator, origin, target, operation.inputs)
     results = await _replacement_results(coordinator, origin, target, operation.results)
     x: Execution | str = ""
-    if not operation.needs_recording:
+    if not operation.needs_recording and own.function_segment < 0:
         x = build_fork(
             origin,
             own,
@@ -252,7 +253,25 @@ async def _prepare(
     x.context = uncombined_inputs(program, x.context)
     key = classified_data(state).fork_key(state, origin, plan, x, operation)
     _set_business_key(coordinator, origin, own, x, program, is_classified=key is not None)
+    if x.calls is not None and x.calls.calls:
+        await _check_replay(coordinator, origin, x, target, key)
     return _Prepared(x, program.plan, key, made, target.compiled)
+
+
+async def _check_replay(
+    coordinator: Coordinator, origin: Execution, x: Execution, target: _Target, key: NewDataKey | None
+) -> None:
+    """Raise Conflict unless the function of the fork makes the calls whose results it inherits."""
+    payload = target.compiled.payload if target.compiled else await coordinator.definitions.payload_of(origin)
+    error = (await coordinator.singleton(FunctionReplayer).replay(x, payload, new_key=key)).error
+    if error is not None and error.code == DATA_ERASED:
+        raise Conflict(f"execution {origin.id} cannot be forked: {error.message}")
+    if error is not None:
+        first = target.program.first_steps[target.program.function_segment]
+        raise Conflict(
+            "the fork would not make the calls whose results it reuses: fork from the first call that differs, or "
+            f"from {first} to start again ({error.message})"
+        )
 
 
 # ---- The definition ----------------------------------------------------------------------------------------

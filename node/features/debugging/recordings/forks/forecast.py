@@ -65,31 +65,36 @@ def forecast_of(
         and (each.step, each.path) not in undone
         and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
     ]
-    stale = [each for each in reused_results if each.stale]
     resumed_loops = dict.fromkeys([(each.step, each.path) for each in reuse.spawned])
     old_items = [place for place in resumed_loops if place not in reuse.settled and stale_reads.stale(place)]
+    if old_items:
+        notes = [
+            *notes,
+            f"the items of {join_steps(old_items)} are reused, although they come from something that has changed",
+        ]
+    return preview_of(timeline, at, flow, reused_results, runs, writes, notes)
+
+
+def preview_of(
+    timeline: Timeline,
+    at: int | None,
+    flow: DefinitionGraph,
+    reused: list[ReusedResult],
+    runs: list[UpcomingStep],
+    writes: list[RepeatedWrite],
+    notes: Sequence[str],
+) -> ForkPreview:
+    """Count, summarize and truncate the lists of a forecast."""
+    stale, most = [each for each in reused if each.stale], forecast_items_max
     lines = [
-        _describe_reused(len(reused_results), stale),
+        _describe_reused(len(reused), stale),
         _describe_runs(runs) + _describe_writes(flow, writes),
         *notes,
     ]
-    if old_items:
-        lines.append(
-            f"the items of {_join_steps(old_items)} are reused, although they come from something that has "
-            "changed"
-        )
-    most = forecast_items_max
-    counts = {
-        "kept": len(reused_results),
-        "stale": len(stale),
-        "runs": len(runs),
-        "writes_again": len(writes),
-    }
-    if len(reused_results) > most:
-        reused_results.sort(key=lambda each: not (each.stale or each.given))
-    return ForkPreview(
-        timeline.record.id, at, reused_results[:most], runs[:most], writes[:most], counts, lines
-    )
+    counts = {"kept": len(reused), "stale": len(stale), "runs": len(runs), "writes_again": len(writes)}
+    if len(reused) > most:
+        reused.sort(key=lambda each: not (each.stale or each.given))
+    return ForkPreview(timeline.record.id, at, reused[:most], runs[:most], writes[:most], counts, lines)
 
 
 class _StaleReadFinder:
@@ -199,7 +204,7 @@ def _describe_reused(count: int, stale: list[ReusedResult]) -> str:
         return text
     names = dict.fromkeys([name for each in stale for name in each.stale])
     read = [name.removeprefix("inputs.") if name[0] == "i" else f"result of {name[5:]}" for name in names]
-    places = _join_steps([(each.step, each.path) for each in stale])
+    places = join_steps([(each.step, each.path) for each in stale])
     return f"{text}, of which {places} read the old {_join_names(read)}"
 
 
@@ -217,7 +222,7 @@ def _describe_runs(runs: list[UpcomingStep]) -> str:
 
 
 def _describe_writes(flow: DefinitionGraph, writes: list[RepeatedWrite]) -> str:
-    text = ""
+    text, children = "", {id for id, step in flow.steps.items() if step.type == _CHILD}
     for is_child, one, several in (
         (
             False,
@@ -226,18 +231,19 @@ def _describe_writes(flow: DefinitionGraph, writes: list[RepeatedWrite]) -> str:
         ),
         (True, "starts an execution, as the original did", "start executions, as the original did"),
     ):
-        found = [each for each in writes if (flow.steps[each.step].type == _CHILD) == is_child]
+        found = [each for each in writes if (each.step in children) == is_child]
         events = [str(each.event) for each in found[:_NAMED_MAX] if each.event is not None]
         if found:
             text += (
-                f" · {_join_steps([(each.step, each.path) for each in found])} "
+                f" · {join_steps([(each.step, each.path) for each in found])} "
                 f"{one if len(found) == 1 else several}"
             )
             text += f" (event{'s' * (len(events) > 1)} {', '.join(events)})" if events else ""
     return text
 
 
-def _join_steps(places: list[StepInRound]) -> str:
+def join_steps(places: Collection[StepInRound]) -> str:
+    """List a few steps in a sentence, and count the others."""
     return _join_names([format_step_in_round(place) for place in places])
 
 

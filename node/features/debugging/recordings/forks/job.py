@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import msgspec
@@ -27,7 +27,10 @@ from node.features.debugging.recordings.forks.forecast import (
     ForkOverrides,
     describe_changed_steps,
     forecast_of,
+    join_steps,
+    preview_of,
 )
+from node.features.debugging.recordings.forks.function_fork import FunctionFork
 from node.features.debugging.recordings.forks.graph import (
     DefinitionGraph,
     StepInRound,
@@ -72,8 +75,10 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
 
     def execute(self, reader: RecordingReader) -> PreparedFork:
         timeline = reader.timeline(self.id)
-        at, flow_of = self._event(timeline), _GraphCache(reader, self.id)
-        plan = decode_control(self.control)
+        plan, flow_of = decode_control(self.control), _GraphCache(reader, self.id)
+        if plan.code_step is not None or timeline.definition.plan.code_step is not None:
+            return self._fork_function(reader, flow_of, Program(plan))
+        at = self._event(timeline)
         flow, past = (
             flow_of(StoredDefinition(self.payload, plan, Program(plan))),
             SourceProgress.at_event(timeline, at, flow_of),
@@ -89,13 +94,10 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         x.shared = states[-1].value if states else None
         x.has_new_inputs = x.shared is not None and (bool(inputs) or timeline.record.has_new_inputs)
         is_changed = options.needs_reapproval or plan.hash != past.flow.program.plan.hash
-        decisions = _approval_signals(past, flow, self.payload) if is_changed else []
+        decisions = _approval_signals(past.signals, flow, self.payload) if is_changed else []
         x.signals = {name: values for name, values in past.signals.items() if name not in decisions} or None
         notes = [describe_changed_steps(options.differences.own)] if options.differences.own else []
-        notes += [
-            f"signal {name} arrived early and was meant for something else: it is requested again"
-            for name in decisions
-        ]
+        notes += _describe_dropped(decisions)
         record, inherited = encode_execution(x), msgspec.msgpack.encode(_inherited(reuse, states))
         return PreparedFork(
             record,
@@ -103,6 +105,43 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
             forecast_of(timeline, at, flow, reuse, ForkOverrides(inputs, given), notes),
             list(_possible_approvals(flow, reuse, given, has_other_inputs=has_other_inputs)),
         )
+
+    def _fork_function(self, reader: RecordingReader, flow_of: _GraphCache, program: Program) -> PreparedFork:
+        """Compute the fork of a code workflow. It needs the recording only to start from an event."""
+        timeline = reader.timeline(self.id)
+        origin, own = timeline.record, timeline.definition.program
+        if program.function_segment < 0 or own.function_segment < 0:
+            raise Conflict("a fork cannot change between a code workflow and a graph: start a new execution")
+        fork, at = FunctionFork(timeline), self.at and self._event(timeline)
+        starts_again = at is None and self.step == own.first_steps[own.function_segment]
+        if at is not None:
+            fork.start_at_event(at)
+        elif not starts_again:
+            fork.start_at_call(self.step, self.path)
+        flow = flow_of(StoredDefinition(self.payload, program.plan, program))
+        given = {parse_step_in_round(name, flow.numbers): value for name, value in self.results.items()}
+        has_other_inputs = self.has_inputs and bool(_changed_inputs(reader, origin.context, self.context))
+        is_changed = has_other_inputs or bool(given) or program.plan.hash != own.plan.hash
+        fork.finish(given, is_changed=is_changed)
+        decisions = _approval_signals(fork.signals, flow, self.payload) if is_changed else []
+        x = replace(
+            blank_fork(origin),
+            plan=program.plan.hash,
+            context=self.context,
+            phases=bytearray(program.scope_size[0]),
+            signals={name: values for name, values in fork.signals.items() if name not in decisions} or None,
+            calls=fork.history if fork.history.seed and not starts_again else None,
+        )
+        notes = _describe_dropped(decisions)
+        if undos := fork.foreign_undos():
+            notes.append(
+                f"the fork does not take over the compensations of the original: {join_steps(undos)}"
+            )
+        approvals = list(fork.possible_approvals(has_other_inputs=has_other_inputs))
+        forecast = preview_of(
+            timeline, at, flow_of(timeline.definition), fork.reused(), *fork.upcoming(), notes
+        )
+        return PreparedFork(encode_execution(x), b"", forecast, approvals)
 
     def _event(self, timeline: Timeline) -> int:
         count, last = len(timeline.events), timeline.last
@@ -306,15 +345,20 @@ def _check_not_compensated(
                 raise Conflict(compensated_refusal(name, name, flow.program))
 
 
-def _approval_signals(past: SourceProgress, flow: DefinitionGraph, payload: bytes) -> list[str]:
+def _describe_dropped(signals: list[str]) -> list[str]:
+    return [
+        f"signal {name} arrived early and was meant for something else: it is requested again"
+        for name in signals
+    ]
+
+
+def _approval_signals(signals: Collection[str], flow: DefinitionGraph, payload: bytes) -> list[str]:
     """Return the unread signals that an approval may consume. They were authorized only for the source execution."""
     awaited = signal_steps_in(flow.program, payload)
     if awaited is None:
-        return list(past.signals) if APPROVAL in flow.program.plan.step_types else []
+        return list(signals) if APPROVAL in flow.program.plan.step_types else []
     return [
-        name
-        for name in past.signals
-        if any(each.type == APPROVAL and each.may_wait_for(name) for each in awaited)
+        name for name in signals if any(each.type == APPROVAL and each.may_wait_for(name) for each in awaited)
     ]
 
 

@@ -40,9 +40,6 @@ from node.values.encrypted_format import is_opaque
 from node.values.references import items_of
 
 GraphLookup = Callable[[StoredDefinition], DefinitionGraph]
-_OUTCOMES: Final = frozenset(
-    {"step_completed", "step_failed", "attempt_failed", "step_dead_lettered", "dead_letter_resolved"}
-)
 _SOONEST_S: Final = 1e-3
 
 
@@ -94,13 +91,13 @@ class SourceProgress:
             for event in timeline.events[:at]
             if event.type == "step_completed" and event.step is not None
         }
-        is_whole = at >= _decisive_event(timeline, number)
+        is_whole = at >= timeline.decisive_event(number)
         last = number if is_whole or number == 0 else number - 1
         past._read_inherited(timeline, flow_of)
         for each in timeline.turns[1 : last + 1]:
             past._read_turn(each, flow_of)
         if not is_whole and number == 0:
-            past.signals = _signals_of(timeline.after(0))
+            past.signals = signals_of(timeline.after(0))
             past._truncate_inherited(timeline.events[: turn.last], at)
             return past
         if not is_whole and turn.ran is not None:
@@ -243,7 +240,7 @@ class SourceProgress:
             end = bisect_left(range(last + 1), True, lo=since, key=lambda at: _is_ending(timeline.after(at)))
             number, now = max(end - 1, since), timeline.turns[end].move.at
         x, flow = timeline.after(number), flow_of(timeline.turns[number].base.definition)
-        self.signals = _signals_of(x)
+        self.signals = signals_of(x)
         for scope in scopes_of(x):
             self._read_settled(x, scope, flow)
             for segment, attempt in scope.attempts.items():
@@ -320,24 +317,11 @@ def is_within(path: Path, outer: Path) -> bool:
     return path[: len(outer)] == outer
 
 
-def _decisive_event(timeline: Timeline, number: int) -> int:
-    """Return the event from which a turn counts as complete. The run rule derives the turn's later events."""
-    turn = timeline.turns[number]
-    for event in reversed(timeline.events[turn.first - 1 : turn.last]):
-        if (
-            event.type in _OUTCOMES
-            or event.detail.get("given") is True
-            or (number, event.type) == (0, "step_waiting")
-        ):
-            return event.seq
-    return turn.first
-
-
 def _is_ending(x: Execution) -> bool:
     return bool(x.ending or x.status or (x.saga is not None and x.saga.outcome))
 
 
-def _signals_of(x: Execution) -> dict[str, list[bytes]]:
+def signals_of(x: Execution) -> dict[str, list[bytes]]:
     """Return the buffered signals that a fork inherits. Surplus decisions for a round that has ended are left out."""
     ended = {approval.signal for approval in x.closed or ()}
     return {name: list(values) for name, values in (x.signals or {}).items() if name not in ended}

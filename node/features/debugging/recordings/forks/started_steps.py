@@ -38,9 +38,12 @@ def steps_started_in(timeline: Timeline) -> dict[StepInRound, int | None]:
     found |= dict.fromkeys(_steps_without_outcome(timeline.record, timeline.definition.program))
     if timeline.record.status == "terminated":
         found |= dict.fromkeys(_interrupted_steps(timeline))
-    return found | {
-        (each.step, each.path): each.seq for each in timeline.events if each.step and _has_started(each)
-    }
+    return found | started_events(timeline)
+
+
+def started_events(timeline: Timeline) -> dict[StepInRound, int]:
+    """Map each step that the history shows as started to the last such event."""
+    return {(each.step, each.path): each.seq for each in timeline.events if each.step and _has_started(each)}
 
 
 def _has_started(event: ExecutionEvent) -> bool:

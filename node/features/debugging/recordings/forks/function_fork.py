@@ -1,0 +1,247 @@
+"""Computes the fork of a code workflow: the part of the history that the function of the fork receives again.
+
+The function may behave differently in the fork. The leader therefore replays this history before it accepts the fork.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.interface.approvals import APPROVAL
+from node.coordinator.interface.leader_extensions import PossibleApproval
+from node.coordinator.interface.rules import compensated_steps, rewound, why_not_rewound
+from node.coordinator.interface.state import (
+    NEVER,
+    Call,
+    CallEvent,
+    CallHistory,
+    EventKind,
+    Stage,
+    is_compensated,
+    scopes_of,
+)
+from node.coordinator.interface.views import RepeatedWrite, ReusedResult, UpcomingStep
+from node.errors import Conflict
+from node.features.debugging.recordings.forks.graph import StepInRound, format_step_in_round
+from node.features.debugging.recordings.forks.source_progress import signals_of
+from node.features.debugging.recordings.forks.started_steps import started_events
+from node.features.debugging.recordings.timeline import Timeline
+
+_CHILD: Final = "sub_workflow"
+_SOONEST_S: Final = 1e-3
+
+
+class FunctionFork:
+    """The history and the signals that a fork starts with. Call `start_at_event` or `start_at_call`, then `finish`.
+
+    The methods raise `Conflict`.
+    """
+
+    def __init__(self, timeline: Timeline) -> None:
+        self._timeline, self._program = timeline, timeline.definition.program
+        self._source = timeline.record.calls or CallHistory("", 0.0)
+        self.history = CallHistory(self._source.seed, self._source.started_at)
+        self.signals: dict[str, list[bytes]] = {}
+        self._owns_undos_from = len(self._source.events) + 1
+        self._given: set[int] = set()
+
+    # ---- the starting point
+
+    def start_at_event(self, at: int) -> None:
+        """Start from the state after an event, or from just before a failure or cancellation that ends the function."""
+        turn = self._timeline.turn_completed_at(at)
+        x, self._program = self._timeline.after(turn), self._timeline.turns[turn].base.definition.program
+        self.signals = signals_of(x)
+        if (then := x.calls) is None:
+            return
+        kinds, failed_at = [event.kind for event in then.events], self._source.failed_at
+        if failed_at is not None and 0 <= failed_at < len(kinds):
+            is_same = then.events[failed_at] == self._source.events[failed_at]
+            then = replace(then, failed_at=failed_at) if is_same else then
+        if then.failed_at is not None and not 0 <= then.failed_at < len(kinds):
+            then = replace(then, failed_at=None)
+        point, has_cleaned_up = len(kinds), bool(why_not_rewound(then, self._program))
+        if EventKind.CANCELLATION in kinds:
+            if has_cleaned_up:
+                raise Conflict(
+                    f"event {at} is part of the cleanup, where a fork cannot start: choose an earlier event"
+                )
+            point = kinds.index(EventKind.CANCELLATION)
+        if then.failed_at is not None and kinds[then.failed_at] == EventKind.FAILURE and not has_cleaned_up:
+            point = min(point, then.failed_at)
+        self._rewind(then, point)
+        for scope in scopes_of(x):
+            for attempt in scope.attempts.values():
+                if (
+                    scope.body == self._program.call_body
+                    and attempt.stage == Stage.TIMER
+                    and not attempt.wall
+                ):
+                    left_s = attempt.due - self._timeline.events[at - 1].time
+                    self.history.timers_left[scope.path[0]] = max(left_s, _SOONEST_S)
+
+    def start_at_call(self, step: str, path: tuple[int, ...]) -> None:
+        """Start by making a call again. The calls that ran at the same time retain their results."""
+        source = self._source
+        numbers = [number for number, call in enumerate(source.calls) if call.step == step]
+        if path:
+            numbers = [number for number in numbers if (number,) == path]
+        if not numbers:
+            name = format_step_in_round((step, path))
+            raise Conflict(f"the function has not made the call {name}; `executions show` lists its calls")
+        if len(numbers) > 1:
+            first, last = (format_step_in_round((step, (numbers[at],))) for at in (0, -1))
+            raise Conflict(
+                f"the function called {step} {len(numbers)} times: choose a call, from {first} to {last}"
+            )
+        number, call = numbers[0], source.calls[numbers[0]]
+        ends = [
+            at
+            for at, event in enumerate(source.events)
+            if event.call == number or event.kind == EventKind.CANCELLATION
+        ]
+        point = ends[0] if ends else len(source.events)
+        if point < call.after:
+            raise Conflict(
+                f"{step}[{number}] is part of the cleanup after a cancellation, where a fork cannot start: "
+                "choose an earlier call"
+            )
+        if self._is_undo(call):
+            self._owns_undos_from = call.after
+        if self._is_undo(call) or call.cancelled_after != NEVER:  # It would lose its race again.
+            self._rewind(source, call.after)
+        else:
+            self._rewind(source, point, repeats=number)
+
+    def _rewind(self, history: CallHistory, point: int, *, repeats: int | None = None) -> None:
+        """Cut the history after `point` events. With `repeats`, the later results of other open calls are retained."""
+        found = self.history = rewound(
+            history, self._program, point, reuses_later_results=repeats is not None
+        )
+        found.events = [
+            event
+            for at, event in enumerate(found.events)
+            if event.call != repeats
+            and self._type(found.calls[event.call])
+            not in (("restart",) if at < point else ("restart", "delay"))
+        ]
+        found.received = min(found.received, len(found.events))
+
+    # ---- changes
+
+    def finish(self, given: dict[StepInRound, bytes], *, is_changed: bool) -> None:
+        """Apply the supplied results, and decide which calls the function makes again."""
+        history = self.history
+        for place, value in given.items():
+            self._give(place, value)
+        writes = [
+            (at, event.call) for at, event in self._results() if self._writes(history.calls[event.call])
+        ]
+        self._check_not_compensated([number for _, number in writes if number not in self._given])
+        history.origin_events = min(writes[-1][0] + 1 if writes else NEVER, self._owns_undos_from - 1)
+        history.timers_left = {} if is_changed else history.timers_left
+        # The function makes its latest unfinished calls itself, so that they get the values of the fork.
+        del history.calls[max((event.call for event in history.events), default=NEVER) + 1 :]
+        history.to_reopen = [number for number, call in enumerate(history.calls) if self._is_undo(call)]
+        history.received = history.received if history.calls else NEVER
+
+    def _give(self, place: StepInRound, value: bytes) -> None:
+        history, (step, path), name = self.history, place, format_step_in_round(place)
+        call = history.calls[path[0]] if len(path) == 1 and path[0] < len(history.calls) else None
+        if call is None or call.step != step or self._is_undo(call) or call.cancelled_after != NEVER:
+            raise Conflict(
+                f"{name} cannot be given a result: where the fork starts, the function has not made that call, or "
+                "does not wait for its result"
+            )
+        at = next(
+            (at for at, event in enumerate(history.events) if event.call == path[0]), len(history.events)
+        )
+        if at == len(history.events) and self._type(call) == _CHILD:
+            raise Conflict(
+                f"{name} cannot be given a result: the execution that it starts had not ended, so approvals could be "
+                "bypassed; fork from a later event"
+            )
+        known = history.events[: at + 1]
+        time = known[-1].at if known else history.started_at
+        history.events[at : at + 1] = [CallEvent(int(EventKind.RESULT), path[0], time, value)]
+        self._given.add(path[0])
+
+    def _check_not_compensated(self, numbers: list[int]) -> None:
+        """Refuse to reuse a write if the source has run compensations, because they do not name their writes."""
+        record = self._timeline.record
+        was_compensated = compensated_steps(record, self._timeline.definition.program)
+        for number in sorted(numbers):
+            if is_compensated(record) or was_compensated(self.history.calls[number].step, (number,)):
+                name = self._name(number)
+                raise Conflict(
+                    f"a compensation may have undone {name}, so a fork cannot reuse its result: fork from {name} or "
+                    "from an earlier call, or supply its result"
+                )
+
+    def possible_approvals(self, *, has_other_inputs: bool) -> Iterator[PossibleApproval]:
+        """Yield the reused decisions and children that had ended before the function made a call with a new result."""
+        calls = self.history.calls
+        for at, event in enumerate(self.history.events):
+            if event.call in self._given or self._type(calls[event.call]) not in (APPROVAL, _CHILD):
+                continue
+            seen = [number for number in sorted(self._given) if calls[number].after <= at]
+            if has_other_inputs or seen:
+                what = "inputs" if has_other_inputs else f"a result of {self._name(seen[0])}"
+                is_whole = event.kind == EventKind.RESULT
+                yield PossibleApproval(calls[event.call].step, (event.call,), event.value, what, is_whole)
+
+    # ---- the forecast
+
+    def reused(self) -> list[ReusedResult]:
+        """List the reused results and handled failures. None is stale, because its call has the same arguments."""
+        calls = self.history.calls
+        ended = sorted(event.call for event in self.history.events if event.kind != EventKind.STOPPED)
+        return [ReusedResult(calls[each].step, (each,), [], each in self._given) for each in ended]
+
+    def upcoming(self) -> tuple[list[UpcomingStep], list[RepeatedWrite]]:
+        """List the calls of the source that the fork is expected to make again, and the writes among them."""
+        ended, events = {event.call for event in self.history.events}, started_events(self._timeline)
+        self._program = self._timeline.definition.program
+        calls = [
+            (at, call)
+            for at, call in enumerate(self._source.calls)
+            if at not in ended and not self._is_undo(call)
+        ]
+        runs = [UpcomingStep(call.step, (at,), False, True) for at, call in calls]
+        return runs, [
+            RepeatedWrite(call.step, (at,), events.get((call.step, (at,))))
+            for at, call in calls
+            if call.has_started and self._writes(call)
+        ]
+
+    def foreign_undos(self) -> Collection[StepInRound]:
+        """Return the registrations of compensations that remain with the source."""
+        bound = self.history.origin_events
+        return [
+            (call.step, (at,))
+            for at, call in enumerate(self._source.calls)
+            if self._is_undo(call) and call.after <= bound
+        ]
+
+    def _results(self) -> Iterator[tuple[int, CallEvent]]:
+        return ((at, event) for at, event in enumerate(self.history.events) if event.kind == EventKind.RESULT)
+
+    def _name(self, number: int) -> str:
+        return format_step_in_round((self.history.calls[number].step, (number,)))
+
+    def _is_undo(self, call: Call) -> bool:
+        return self._program.call_segments.get(call.step) in self._program.undo_of
+
+    def _type(self, call: Call) -> str:
+        segment = self._program.call_segments.get(call.step)
+        return "" if segment is None else self._program.last_types[segment]
+
+    def _writes(self, call: Call) -> bool:
+        """Return whether a call is a write or a child. The step of a call from before a migration may be gone."""
+        segment = self._program.call_segments.get(call.step)
+        return (
+            segment is None or self._program.segments[segment].effect == "write" or self._type(call) == _CHILD
+        )
