@@ -373,7 +373,9 @@ class RunnerRuntime:
             end_connections(attempt)
         for stream in self._streams:
             stream.end_line()
-        if wall_us > CHILDREN_FROM_US:
+        # The code of a package runs in its host, so it neither starts processes nor uses memory here.
+        own_us = 0 if attempt.kind.hosted is not None and attempt.kind.steps_total == 1 else wall_us
+        if own_us > CHILDREN_FROM_US:
             self._reaper.check()
         if not isinstance(outcome, SegmentResult):
             outcome = protect_failed_result(attempt, failed_result(attempt, outcome))
@@ -388,7 +390,7 @@ class RunnerRuntime:
         usage = Usage(
             wall_us,
             cpu_us,
-            peak_memory_bytes() if wall_us > MEMORY_MEASURED_FROM_US else 0,
+            peak_memory_bytes() if own_us > MEMORY_MEASURED_FROM_US else 0,
             task_input_size(attempt.task),
             full_size(outcome.outputs.values()),
             attempt.calls,

@@ -1,0 +1,138 @@
+"""Random functions under random schedules, with lost tasks, failures, pauses, cancellations and retries."""
+
+import os
+import random
+from collections import Counter
+
+import pytest
+
+from node.coordinator.run import commands as c
+from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.scopes import is_compensated
+from tests.support.rigs.code_rig import CodeDriver
+
+INTERPRETER = """
+    async def run(ctx, tree, seen):
+        kind, *parts = tree
+        if kind == "write":
+            seen.append(await ctx.call(write, parts[0]))
+        elif kind == "read":
+            seen.append(await ctx.call(read, list(seen)) and "read")  # Its argument depends on the order of events.
+        elif kind == "undo":
+            ctx.undo(write, parts[0])
+        elif kind == "sleep":
+            await ctx.sleep(parts[0])
+        elif kind == "signal":
+            seen.append(await ctx.signal("go"))
+        elif kind == "child":
+            seen += await ctx.child(main, parts[0])
+        elif kind == "sequence":
+            for part in parts:
+                await run(ctx, part, seen)
+        elif kind == "group":
+            async with asyncio.TaskGroup() as group:
+                for part in parts:
+                    group.create_task(run(ctx, part, seen))
+        elif kind == "race":
+            tasks = [asyncio.create_task(run(ctx, part, seen)) for part in parts]
+            done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in pending:
+                task.cancel()
+            seen.append([task.exception() is None for task in done])
+        elif kind == "timeout":
+            try:
+                async with asyncio.timeout(5):
+                    await run(ctx, parts[0], seen)
+            except TimeoutError:
+                seen.append("timeout")
+        elif kind == "catch":
+            try:
+                await run(ctx, parts[0], seen)
+            except* CallFailed:
+                await run(ctx, parts[1], seen)
+        elif kind == "finally":
+            try:
+                await run(ctx, parts[0], seen)
+            finally:
+                await run(ctx, parts[1], seen)
+
+    @workflow
+    async def main(ctx, tree: list):
+        seen = []
+        await run(ctx, tree, seen)
+        return seen
+"""
+SEEDS = 1500 if os.environ.get("THAIYYAL_SOAK") else 40
+
+
+def random_tree(rng, names, depth):
+    if depth == 0 or rng.random() < 0.15:
+        kind = rng.choices(["write", "read", "undo", "sleep", "signal"], [6, 3, 1, 2, 3])[0]
+        return [kind, rng.randint(1, 9) if kind == "sleep" else f"w{next(names)}"]
+    kind = rng.choice(["sequence", "sequence", "group", "race", "timeout", "catch", "finally", "child"])
+    count = {"timeout": 1, "child": 1, "catch": 2, "finally": 2}.get(kind) or rng.randint(2, 3)
+    return [kind, *(random_tree(rng, names, depth - 1) for _ in range(count))]
+
+
+def act(d, rng, may_fail):
+    """Take one random action."""
+    ready, live, chance = d.ready(), list(d.state.executions.awake), rng.random()
+    if chance < 0.05:
+        d.turns.discard_idle(0)
+    elif chance < 0.12:
+        d.wait(rng.choice([1, 3, 70]))
+    elif chance < 0.2:
+        d.signal("go", d.now, id=rng.choice(live))
+    elif chance < 0.205 and may_fail:
+        d.cancel(rng.choice(live))
+    elif chance < 0.6 and ready:
+        d.dispatch(rng.choice(ready)[0])
+    elif d.dispatched:
+        key, fault = rng.choice(list(d.dispatched)), rng.random()
+        plan = d._plans[d.dispatched[key].plan_hash]
+        segment = plan.segments[key[1]]
+        if fault < 0.1 and segment.effect != "write":
+            apply, d.apply = d.apply, lambda _: None
+            d.report(key)
+            d.apply = apply
+            d.apply(c.Lost(*key, "runner_died", "killed", False))
+        elif fault < 0.15 and may_fail and segment.effect != "wait" and segment.scope == 1:
+            d.report(key, "refused")
+        else:
+            d.report(key)
+
+
+def check(seed):
+    rng, d = random.Random(seed), CodeDriver()
+    may_fail, retries = seed % 2 == 1, 0
+    d.start(d.definitions["main"], {"tree": random_tree(rng, iter(range(10**6)), 3)})
+    for _ in range(5000):
+        if d.state.executions.awake:
+            act(d, rng, may_fail)
+            assert not d.state.deadletters.letters, [each.error for each in d.state.deadletters.letters.values()]
+            continue
+        program = d.state.definitions[d.root.plan].program
+        if d.root.status != "failed" or retries == 3 or is_compensated(d.root):
+            break
+        if why_writes_would_repeat(d.state, d.root, program):
+            break
+        d.retry()
+        retries += 1
+    assert d.root.status in (("completed", "failed", "cancelled") if may_fail else ("completed",)), d.root.error
+    errors = {x.error.code for x in d.executions.values() if x.error is not None}
+    assert errors <= {"refused", "cancelled", "cannot_continue"}, [x.error for x in d.executions.values()]
+    assert set(Counter(d.written).values()) <= {1}, "a write was repeated"
+    d.turns.discard_idle(0)
+    if seed % 10 == 0:
+        d.check_recordings()
+
+
+@pytest.mark.parametrize("first", range(0, SEEDS, 100))
+def test_every_execution_ends_and_no_write_is_repeated(load, first):
+    load(INTERPRETER)
+    for seed in range(first, min(first + 100, SEEDS)):
+        try:
+            check(seed)
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
