@@ -96,6 +96,9 @@ class CallSites:
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
             return
         for policy in self._policies_of(source, node.func.value):
+            if node.func.attr not in ("undo", "restart") and node in source.statements:
+                text = f"ctx.{node.func.attr}() does nothing unless it is awaited; put `await` before it"
+                raise WorkflowInvalid(text, source.file, node.lineno)
             for found in self._sites_of(source, node, node.func.attr, policy):
                 site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
                 for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):

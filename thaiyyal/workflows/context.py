@@ -192,7 +192,6 @@ class WorkflowContext:
     ) -> tuple[CallSite, dict[str, Any], str]:
         """Return the site, the stored arguments and the source line of the caller's call."""
         frame, sites = sys._getframe(2), self._run.sites
-        self._run.check_running()
         arguments = stored_copy(arguments, f"an argument of {target}")
         file, line = frame.f_code.co_filename, frame.f_lineno
         for site in sites.by_line.get((file, line), ()):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import heapq
 import math
 import random
@@ -33,7 +34,8 @@ from thaiyyal.workflows.guards import Guards
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
 _TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
-_DISCARD_ROUNDS_MAX: Final = 10
+_DISCARD_ROUNDS_MAX: Final = 5
+_REFUSALS_MAX: Final = 100
 _LINES_MAX: Final = 40
 _preview: Final = reprlib.Repr()
 _preview.maxstring = _preview.maxother = 60
@@ -101,6 +103,7 @@ class FunctionRun:
         self.failure: StepFailed | None = None
         self.failed_at = 0
         self._mismatch = ""
+        self._refusals = 0
         self._is_abandoned = self._is_cancelled = self._has_returned = False
         self.main: asyncio.Task[None] | None = None
         self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
@@ -131,14 +134,30 @@ class FunctionRun:
     def discard(self) -> None:
         """Release the function. Its `finally` blocks run, but can make no call and write no log line."""
         self._is_abandoned, self._log = True, None
-        self.loop.is_stopped = False
         for _ in range(_DISCARD_ROUNDS_MAX):
-            if not self.loop.tasks or self.loop.is_stopped:
+            if not self.loop.tasks:
                 return
-            with Guards(self.loop, self._interrupt), contextlib.suppress(_Abandoned):
-                for task in self.loop.tasks:
-                    task.cancel()
-                self.loop.run_until_idle()
+            self._run_guarded(self._cancel_tasks)
+            if self.loop.is_stopped:
+                break
+        self._run_guarded(self._collect_tasks)
+
+    def _run_guarded(self, callback: Callable[[], None]) -> None:
+        self.loop.is_stopped = False
+        self.loop.call_soon(callback)
+        with Guards(self.loop, self._interrupt), contextlib.suppress(_Abandoned):
+            self.loop.run_until_idle()
+
+    def _cancel_tasks(self) -> None:
+        for task in self.loop.tasks:
+            task.cancel()
+
+    def _collect_tasks(self) -> None:
+        """Destroy the tasks that ignore their cancellation. Their code runs once more, so it needs the guards."""
+        self._main = None
+        for references in (self.loop.tasks, self.loop.ready, self.open, self._deadlines):
+            references.clear()
+        gc.collect()
 
     def _run_until_idle(self) -> None:
         with contextlib.suppress(_Abandoned):
@@ -190,16 +209,18 @@ class FunctionRun:
         self._random = self._random or random.Random(self._seed)  # noqa: S311 - it must replay
         return self._random
 
-    def check_running(self) -> None:
-        """Raise unless the function may make a call now."""
+    def _refuse(self) -> None:
+        """Unwind an abandoned function that makes a call. If it catches that again and again, let the call hang."""
+        self._refusals += 1
+        if self._refusals <= _REFUSALS_MAX + len(self.open):
+            raise _Abandoned
+
+    def issue(self, site: CallSite, arguments: dict[str, Any], location: str) -> int:
+        """Number a call, and compare it with the history if it is not new."""
         if self._is_abandoned:
             raise _Abandoned
         if asyncio._get_running_loop() is not self.loop:
             raise NondeterminismError("ctx works only in the tasks of its own workflow function")
-
-    def issue(self, site: CallSite, arguments: dict[str, Any], location: str) -> int:
-        """Number a call, and compare it with the history if it is not new."""
-        self.check_running()
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
@@ -213,8 +234,11 @@ class FunctionRun:
 
     async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
         """Make a call, and return its plain result. Cancelling the task cancels the call."""
-        number = self.issue(site, arguments, location)
         future: asyncio.Future[Any] = asyncio.Future(loop=self.loop)
+        if self._is_abandoned:
+            self._refuse()
+            return await future
+        number = self.issue(site, arguments, location)
         self.open[number] = _OpenCall(site.id, location, future)
         try:
             return await future
@@ -264,7 +288,9 @@ class FunctionRun:
         """Make a timer of the event loop durable, as a call."""
         location, self._timer_location = self._timer_location or self.location_of(sys._getframe()), ""
         seconds = timer.when() - self.loop.now
-        if seconds < _TIMER_S_MAX:
+        if self._is_abandoned:
+            self._refuse()
+        elif seconds < _TIMER_S_MAX:
             number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
             self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
             self._timers[id(timer)] = number

@@ -1,5 +1,7 @@
 """What a workflow function may do: its types, its call sites, and the errors for what it must not do."""
 
+import gc
+
 import pytest
 
 from tests.support.rigs.code_rig import CodeDriver
@@ -119,6 +121,7 @@ def test_only_the_authors_own_text_is_a_template(drive):
         ("uuid4()", "ctx.uuid()"),
         ("time.sleep(1)", "ctx.sleep()"),
         ("await ctx.call(write, wat=1)", "what"),
+        ("ctx.call(write, 1)", "await"),
         ("await ctx.call(main)", "ctx.child()"),
         ("await ctx.call('delay', duration=1)", "ctx.sleep()"),
         ("await ctx.with_policy(queue=text).call(write, 1)", "queue"),
@@ -180,3 +183,20 @@ def test_libraries_may_read_the_clock_and_seeded_generators_work(drive):
     )
     d.begin()
     assert d.result() == 17
+
+
+@pytest.mark.filterwarnings(
+    "ignore::pytest.PytestUnraisableExceptionWarning"
+)  # It ignores GeneratorExit too.
+@pytest.mark.parametrize("wait", ["ctx.signal('go')", "asyncio.sleep(5)"])
+def test_a_function_that_catches_everything_is_discarded_without_spinning(load, wait):
+    module = load(
+        main_with(
+            "while True:", f"    try: await {wait}", "    except: caught.append(1)", before="caught = []"
+        )
+    )
+    d = CodeDriver()
+    d.begin()
+    d.turns.discard_idle(0)
+    assert 0 < len(module.caught) < 200
+    gc.collect()

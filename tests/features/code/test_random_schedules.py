@@ -109,7 +109,9 @@ def check(seed):
     for _ in range(5000):
         if d.state.executions.awake:
             act(d, rng, may_fail)
-            assert not d.state.deadletters.letters, [each.error for each in d.state.deadletters.letters.values()]
+            assert not d.state.deadletters.letters, [
+                each.error for each in d.state.deadletters.letters.values()
+            ]
             continue
         program = d.state.definitions[d.root.plan].program
         if d.root.status != "failed" or retries == 3 or is_compensated(d.root):
@@ -118,7 +120,9 @@ def check(seed):
             break
         d.retry()
         retries += 1
-    assert d.root.status in (("completed", "failed", "cancelled") if may_fail else ("completed",)), d.root.error
+    assert d.root.status in (("completed", "failed", "cancelled") if may_fail else ("completed",)), (
+        d.root.error
+    )
     errors = {x.error.code for x in d.executions.values() if x.error is not None}
     assert errors <= {"refused", "cancelled", "cannot_continue"}, [x.error for x in d.executions.values()]
     assert set(Counter(d.written).values()) <= {1}, "a write was repeated"
