@@ -154,7 +154,7 @@ class FunctionRun:
 
     def _collect_tasks(self) -> None:
         """Destroy the tasks that ignore their cancellation. Their code runs once more, so it needs the guards."""
-        self._main = None
+        self.main = None
         for references in (self.loop.tasks, self.loop.ready, self.open, self._deadlines):
             references.clear()
         gc.collect()
