@@ -1,6 +1,6 @@
 """Takes the screenshots that the manual shows, on clusters with demo data.
 
-    python -m tests.browser.screenshots [FOLDER [shop|cost|time-travel|suggestions|sagas]...]
+    python -m tests.browser.screenshots [FOLDER [shop|cost|time-travel|suggestions|sagas|code]...]
 
 The screenshots are documentation, not a test. Look at each one before you commit it.
 """
@@ -22,7 +22,7 @@ from playwright.sync_api import Error, Page, sync_playwright
 
 from node.identity.master_keys import new_key_text
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
-from tests.browser.support import suggestion_scene
+from tests.browser.support import code_scene, suggestion_scene
 from tests.browser.support.approval_scene import start_approval
 from tests.browser.support.cost_scene import PRICES, node_with_cost_history, run_oversized_workflow
 from tests.browser.support.login_link import log_in
@@ -41,8 +41,10 @@ from tests.browser.support.scene import (
     simulate_orders,
 )
 from tests.browser.support.time_travel_scene import event_of, place_order
+from tests.support.code_packages import deploy
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.servers.ledger import Behaviour, ledger
+from tests.waiting import eventually
 
 SIZE = {"width": 1360, "height": 820}
 DAYS = 100  # takes a few minutes, so that the charts of the last hour have data
@@ -208,6 +210,18 @@ def saga_scene(data: Path) -> Iterator[Scene]:
         yield Scene(cluster.leader().address, {"id": id})
 
 
+@contextmanager
+def code_workflow_scene(data: Path) -> Iterator[Scene]:
+    """Run a workflow function that has charged for an order, and waits for its delivery."""
+    with running_cluster(data, voters=1, options=("--slots", "4")) as cluster, cluster.client() as client:
+        deploy(client, code_scene.SHOP)
+        id = client.start(workflow_id="order", inputs={"order_id": 7, "items": ["tea", "cups", "kettle"]}).id
+        eventually(lambda: client.approvals.list()[1], what="the approval")
+        time.sleep(2)
+        client.signal(id, "approval:approval", {"approved": True})
+        yield Scene(cluster.leader().address, {"id": id})
+
+
 GROUPS = {
     "shop": (shop_scene, SHOP_PICTURES),
     "cost": (cost_scene, (Picture("cost-light", "/#/cost?last=7d"),)),
@@ -220,6 +234,7 @@ GROUPS = {
         (Picture("suggestions-light", "/#/workflows/order?tab=suggestions&suggestion={number}"),),
     ),
     "sagas": (saga_scene, (Picture("compensation-light", "/#/executions/{id}"),)),
+    "code": (code_workflow_scene, (Picture("code-light", "/#/executions/{id}?step=charge"),)),
 }
 
 

@@ -155,6 +155,7 @@ export interface WorkflowNode {
   data?: Record<string, Json>
   position?: { x: number; y: number }
   policy?: Record<string, Json>
+  location?: string // The source line of a code workflow's step, as `file:line`.
   [other: string]: unknown
 }
 

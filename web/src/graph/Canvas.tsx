@@ -5,7 +5,7 @@ import { type ReactNode, useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES, edgeStatusClass } from "./FlowEdge"
 import { allEdgesOf, handlersOf, isUndoEdge } from "./handlers"
-import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit } from "./useAutoFit"
+import { UNCULLED_STEPS_MAX, FIT_VIEW_OPTIONS, useAutoFit, ZOOM_MIN } from "./useAutoFit"
 import {
   groupBySource,
   renderedPortOf,
@@ -51,7 +51,7 @@ export function Canvas({
 }: CanvasProps) {
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
-  const autoFit = useAutoFit(triggers.length)
+  const autoFit = useAutoFit(`${triggers.length} ${steps.length} ${steps.at(-1)?.id}`)
   const base = useMemo(() => {
     const outgoing = groupBySource(allEdgesOf(definition))
     const handlers = handlersOf(definition)
@@ -116,7 +116,7 @@ export function Canvas({
       edgeTypes={EDGE_TYPES}
       fitView
       fitViewOptions={FIT_VIEW_OPTIONS}
-      minZoom={0.05}
+      minZoom={ZOOM_MIN}
       zoomOnScroll={!isInText}
       preventScrolling={!isInText}
       nodesDraggable={false}

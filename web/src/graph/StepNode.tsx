@@ -105,7 +105,7 @@ const ICONS: [RegExp, LucideIcon][] = [
   [/^(filter|find|unique|sample)$/, Filter],
   [/^(map|reduce|sort|group_by|flat_map|chunk|reverse|zip|slice|compact|transpose)$/, ListTree],
   [/^(parse|format|extract|transform|schema_validator|renderer|visualization)$/, Braces],
-  [/^expression$/, Code2],
+  [/^(expression|code)$/, Code2],
   [/^log$/, Send],
 ]
 

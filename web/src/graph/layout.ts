@@ -295,6 +295,7 @@ function ownPortsOf(node: WorkflowNode, level: number): string[] {
   if (level !== 2) return []
   const body = bodyPortOf(node, level)
   if (body) return [body, "done"]
+  if (type === "code" && node.location) return ["call"]
   if (type === "try_catch") return [DEFAULT_PORT, ...texts([data.error_output_path])]
   if (type === "wait_signal") return ["received", "timeout"]
   if (type !== "approval") return []

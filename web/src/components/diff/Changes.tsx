@@ -32,13 +32,16 @@ export const ClassificationChanges = ({
   )
 
 export function Changes({
-  of: { changes, classificationChanges },
+  of: { changes, classificationChanges, files },
 }: {
-  of: Pick<DefinitionDiff, "changes" | "classificationChanges">
+  of: Pick<DefinitionDiff, "changes" | "classificationChanges"> & Partial<DefinitionDiff>
 }) {
   return (
     <>
       <ClassificationChanges classificationChanges={classificationChanges} />
+      {files?.map(({ name, before, after }) => (
+        <TextChanges key={name} name={name} before={before} after={after} />
+      ))}
       <table className="plain">
         <tbody>
           {changes.slice(0, CHANGES_MAX).map((change) => (
@@ -63,9 +66,15 @@ const LINE_STYLES: Record<DiffLine["kind"], [sign: string, look: string, label: 
 }
 
 /** Shows a line-by-line diff, with long unchanged sections collapsed. */
-export function TextChanges({ before, after }: { before: string; after: string }) {
+export function TextChanges({ name, before, after }: { name?: string; before: string; after: string }) {
   return (
-    <pre className="command lines" tabIndex={0} role="region" aria-label="Changed lines">
+    <pre
+      className="command lines"
+      tabIndex={0}
+      role="region"
+      aria-label={name ? `Changed lines of ${name}` : "Changed lines"}
+    >
+      {name && <b>{`${name}\n`}</b>}
       {lineDifference(before, after).map((line, index) => {
         if ("left" in line) return <i key={index}>{`… ${line.left} unchanged lines\n`}</i>
         const [sign, className, screenReaderText] = LINE_STYLES[line.kind]

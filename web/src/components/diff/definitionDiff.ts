@@ -1,5 +1,6 @@
 /** Pure functions that compare two definitions, producing a combined graph and a list of changed fields. */
 
+import { functionStepOf, sourceFilesOf } from "../../code/source"
 import { pluralize } from "../../format"
 import { isLongNumber } from "../../json"
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../../api"
@@ -21,12 +22,17 @@ export interface DefinitionDiff {
   steps: Map<string, DiffStatus>
   edges: Map<string, DiffStatus>
   changes: FieldChange[]
+  /** The changed source files of a code workflow. A file that one version lacks is empty there. */
+  files: { name: string; before: string; after: string }[]
   classificationChanges: ClassificationChange[]
 }
 
 const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selected", "measured", "dragging"])
 /** Opaque template fields to hide. The template's version and parameter values already show what changed. */
 const UNREADABLE = new Set(["_template.base", "_template.hash"])
+
+/** The fields of a code workflow whose changes the diff of its source shows. */
+const SHOWN_AS_SOURCE = ["source", "location"]
 
 export const edgeKey = (edge: WorkflowEdge) =>
   `${edge.source}\0${edge.sourceHandle ?? edge.condition ?? ""}\0${edge.target}`
@@ -76,11 +82,17 @@ function* reordered(...sides: [Definition, Definition]): Iterable<FieldChange> {
 export function diffDefinitions(before: Definition, after: Definition): DefinitionDiff {
   const old = new Map((before.nodes ?? []).map((node) => [node.id, node]))
   const steps = new Map<string, DiffStatus>()
-  const changes = diffFields(before, after, "").filter(({ field }) => !UNREADABLE.has(field))
+  const isCode = !!(functionStepOf(before) ?? functionStepOf(after))
+  const ignored = isCode ? new Set([...IGNORED, ...SHOWN_AS_SOURCE]) : IGNORED
+  const [oldFiles, newFiles] = [before, after].map((side) => sourceFilesOf(isCode ? side : undefined))
+  const files = [...new Set([...newFiles.keys(), ...oldFiles.keys()])]
+    .map((name) => ({ name, before: oldFiles.get(name) ?? "", after: newFiles.get(name) ?? "" }))
+    .filter((file) => file.before !== file.after)
+  const changes = diffFields(before, after, "", "", ignored).filter(({ field }) => !UNREADABLE.has(field))
   for (const node of after.nodes ?? []) {
     const known = old.get(node.id)
     old.delete(node.id)
-    const found = known ? diffFields(known, node, node.id) : []
+    const found = known ? diffFields(known, node, node.id, "", ignored) : []
     changes.push(...found)
     if (!known) steps.set(node.id, "added")
     else if (found.length) steps.set(node.id, "changed")
@@ -103,7 +115,7 @@ export function diffDefinitions(before: Definition, after: Definition): Definiti
       ...(before.edges ?? []).filter((edge) => edges.get(edgeKey(edge)) === "removed"),
     ],
   }
-  return { union, steps, edges, changes, classificationChanges: diffClassification(before, after) }
+  return { union, steps, edges, changes, files, classificationChanges: diffClassification(before, after) }
 }
 
 /** Return a step's appearance in the combined graph. */
@@ -113,12 +125,13 @@ export function diffStepStyle({ steps, classificationChanges }: DefinitionDiff, 
 }
 
 /** Summarize a diff in one line, such as "1 field changed, 2 edges added". */
-export function summarizeDiff({ changes, steps, edges }: DefinitionDiff): string {
+export function summarizeDiff({ changes, files, steps, edges }: DefinitionDiff): string {
   const count = (statuses: Map<string, DiffStatus>, status: DiffStatus, what: string) => {
     const found = [...statuses.values()].filter((mark) => mark === status).length
     return found && `${pluralize(found, what)} ${status}`
   }
   const parts = [
+    files.length && `${pluralize(files.length, "source file")} changed`,
     changes.length && `${pluralize(changes.length, "field")} changed`,
     count(steps, "added", "step"),
     count(steps, "removed", "step"),

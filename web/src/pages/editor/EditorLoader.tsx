@@ -7,6 +7,7 @@
 import { ReactFlowProvider } from "@xyflow/react"
 import { useEffect, useMemo } from "react"
 import { apiPath, type Definition, type Execution, type Workflow } from "../../api"
+import { functionStepOf } from "../../code/source"
 import { useDraftServices } from "../../drafts/userDrafts"
 import { useQuery } from "../../live"
 import { ProblemNote } from "../../components/basics"
@@ -15,6 +16,7 @@ import { go } from "../../route"
 import { areEquivalent } from "./drafts/merge"
 import { NEW_DRAFT, useEditorUrl, useDraftLookup } from "./drafts/draftLookup"
 import type { InitialWorkflow } from "./drafts/useDraftHistory"
+import { CodeWorkflow } from "./CodeWorkflow"
 import { Editor } from "./Editor"
 import { sourceOfTestRun } from "./test-runs/testRunSource"
 import { exampleNamed } from "./steps/examples"
@@ -75,6 +77,8 @@ function EditorSession({ id, query, onDraft }: EditorSessionProps) {
   const isOrphanedDraft = problem?.status === 404 && found?.copy // a draft outlives its source
   if (!found || found.problem || (isMissing && !isOrphanedDraft))
     return <ProblemNote problem={found?.problem ?? (found && problem)} />
+  const opened = registered.data?.workflow ?? beginning?.definition
+  if (opened && functionStepOf(opened)) return <CodeWorkflow id={id} definition={opened} />
   return (
     <ReactFlowProvider>
       <Editor latest={registered.data} beginning={beginning} copy={found.copy} onDraft={onDraft} />

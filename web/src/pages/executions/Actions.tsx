@@ -23,6 +23,7 @@ import type { ForkProps } from "./ForkDialog"
 import { isCompensated, TerminateWarning } from "./Cleanup"
 import { ContinueButton } from "./ContinueButton"
 import { isAtBreakpoint, type StepStates } from "./replay"
+import { functionStepOf } from "../../code/source"
 import { SignalDialog } from "./SignalDialog"
 import type { DiagnosisResponse } from "./Diagnosis"
 import { Writes } from "./Writes"
@@ -51,7 +52,7 @@ export function Actions({ execution, inputs, definition, states, step, onDone }:
     if (why?.writes?.length) setRetrying(why)
     else run("retry", RETRIED)
   }
-  const edit = usePermission("workflows:write") && (
+  const edit = usePermission("workflows:write") && !functionStepOf(definition) && (
     <a
       className="button"
       href={href(version ? ["editor", workflow_id] : ["editor"], {

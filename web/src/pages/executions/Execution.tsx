@@ -4,6 +4,7 @@ import { GitFork } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
 import { apiPath, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
 import {
+  count,
   formatEtaRange,
   duration,
   executionDuration,
@@ -13,6 +14,8 @@ import {
   shortId,
   words,
 } from "../../format"
+import { functionStepOf } from "../../code/source"
+import { SourceView } from "../../code/SourceView"
 import { Canvas } from "../../graph/Canvas"
 import { edgeStatusClass, portTaken } from "../../graph/FlowEdge"
 import { handlersOf } from "../../graph/handlers"
@@ -26,6 +29,10 @@ import { versionUrl } from "../../releases/labels"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { usePermission } from "../../session"
 import { Actions, LazyForkDialog } from "./Actions"
+import { CallCanvas } from "./calls/CallCanvas"
+import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
+import { useCalls } from "./calls/useCalls"
+import { Variables } from "./calls/Variables"
 import { CleanupStatus, raceWinner } from "./Cleanup"
 import { Compare } from "./Compare"
 import { History } from "./History"
@@ -49,6 +56,7 @@ const NARROW = "(max-width: 760px)"
 
 const TABS = [
   ["timeline", "Timeline"],
+  ["variables", "Variables"], // Shown for a code workflow.
   ["history", "History"],
   ["logs", "Logs"],
   ["data", "Input and result"],
@@ -101,16 +109,21 @@ export function ExecutionPage({ id }: { id: string }) {
   const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
-  const tabs = TABS.filter(([name]) => name !== "origin" || lineageQuery)
+  const isCode = !!functionStepOf(definition)
+  const tabs = TABS.filter(
+    ([name]) => (name !== "origin" || lineageQuery) && (name !== "variables" || isCode),
+  )
   const tab: Tab =
     tabs.find(([name]) => name === query.get("tab"))?.[0] ??
     (execution && holdsMessage(execution) ? "data" : "timeline")
   const chosen = position.step
+  const { calls: allCalls, error: callsError } = useCalls(isCode ? id : undefined, events)
 
   // Time travel is not used for the present of a running execution, because every new event would trigger a
   // recomputation. The exception is a step paused at a breakpoint, whose inputs are not available otherwise.
   const isChosenPaused = execution?.steps?.some((one) => one.id === chosen && isAtBreakpoint(one.waits_for))
-  const targetEvent = position.at ?? (chosen && (!isLive || isChosenPaused) ? "last" : undefined)
+  // The calls of a function come with their own values.
+  const targetEvent = position.at ?? (chosen && !isCode && (!isLive || isChosenPaused) ? "last" : undefined)
   const timeTravel = useStateAtEvent(
     id,
     execution?.id === id && targetEvent
@@ -127,7 +140,6 @@ export function ExecutionPage({ id }: { id: string }) {
   const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
   const step = chosen && (previousState?.step_values?.step ?? chosen)
   const ofStep = computed?.step_values?.step === step ? computed : undefined
-  const round = ofStep?.step_values?.path ?? (timeTravel.isUnrecorded ? undefined : position.round)
   const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
   /** The workflow version at the selected event, if the execution was migrated afterwards. */
   const versionAtEvent = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
@@ -139,14 +151,28 @@ export function ExecutionPage({ id }: { id: string }) {
   const bodies = useMemo(() => loopBodiesOf(shownDefinition), [shownDefinition])
   const handlers = useMemo(() => handlersOf(shownDefinition), [shownDefinition])
   const stepsAtEvent = past ? (computed?.at === seq ? computed?.steps : undefined) : execution?.steps
-  const states = useMemo(() => {
+  const [states, calls] = useMemo(() => {
     const found = replay(
       events,
       past ? seq : Infinity,
       shownDefinition && new Set(shownDefinition.nodes?.map(({ id }) => id)),
     )
-    return stepsAtEvent ? withReportedStatus(found, stepsAtEvent) : found
-  }, [events, past, seq, stepsAtEvent, shownDefinition])
+    const reported = stepsAtEvent ? withReportedStatus(found, stepsAtEvent) : found
+    if (!allCalls.length) return [reported, allCalls]
+    const made = past ? callsSoFar(allCalls, found) : allCalls
+    return [withCalls(reported, made, past ? Date.parse(events[seq - 1]?.time) : Infinity), made]
+  }, [events, past, seq, stepsAtEvent, shownDefinition, allCalls])
+  const functionStep = functionStepOf(shownDefinition)
+  const marks = useMemo(
+    () => functionStep && lineMarks(functionStep.id, calls, states),
+    [functionStep, calls, states],
+  )
+  const call = calls.findLast(
+    (one) => one.step === step && one.number === (position.round?.[0] ?? one.number),
+  )
+  const round = call
+    ? [call.number]
+    : (ofStep?.step_values?.path ?? (timeTravel.isUnrecorded ? undefined : position.round))
   const shown = useMemo(
     () =>
       summarizeByStep(
@@ -155,7 +181,7 @@ export function ExecutionPage({ id }: { id: string }) {
     [states, bodies, chosen, position.round?.join()],
   )
   const critical = useMemo(() => {
-    if (isLive || past || !definition) return new Set<string>()
+    if (isLive || past || !definition || isCode) return new Set<string>()
     return criticalPath(
       new Map([...states].filter(([, { id }]) => !handlers.has(id))),
       definition.edges ?? [],
@@ -202,7 +228,7 @@ export function ExecutionPage({ id }: { id: string }) {
       step,
       round: path?.length
         ? path
-        : step && chosen && position.round
+        : step && chosen && position.round && !isCode
           ? iterationForStep(bodies, chosen, position.round, step)
           : undefined,
     })
@@ -213,6 +239,30 @@ export function ExecutionPage({ id }: { id: string }) {
     updateQueryParams({ tab: "origin" })
     if (matchMedia(NARROW).matches) choose(undefined) // The step panel would cover the lineage.
   }
+  const panel = step && (
+    <StepPanel
+      key={step}
+      step={step}
+      execution={execution}
+      definition={shownDefinition}
+      inputs={inputs ?? null}
+      states={states}
+      bodies={bodies}
+      handler={handlers.get(step)}
+      winner={winnerOf(step)}
+      call={call}
+      timeTravel={timeTravel}
+      stateAtEvent={ofStep}
+      place={position}
+      path={round}
+      latest={isLive && position.at === undefined ? events.length || undefined : undefined}
+      lastEvent={events.length}
+      onGo={moveTo}
+      onOrigin={showOrigin}
+      onClose={() => choose(undefined)}
+      onDone={reload}
+    />
+  )
   return (
     <div className="page fixed execution">
       <header className="top">
@@ -276,10 +326,12 @@ export function ExecutionPage({ id }: { id: string }) {
             </span>
           </Fact>
         )}
-        <Fact name="Steps">
-          {execution.status === "completed"
-            ? `${execution.steps_total}${skipped ? `, ${skipped} skipped` : ""}`
-            : `${execution.steps_done} of ${execution.steps_total}`}
+        <Fact name={isCode ? "Calls" : "Steps"}>
+          {isCode
+            ? count(allCalls.length)
+            : execution.status === "completed"
+              ? `${execution.steps_total}${skipped ? `, ${skipped} skipped` : ""}`
+              : `${execution.steps_done} of ${execution.steps_total}`}
         </Fact>
         {execution.parent && <RelatedExecution name="Started by" id={execution.parent} />}
         {execution.started_by && (
@@ -297,12 +349,23 @@ export function ExecutionPage({ id }: { id: string }) {
         ))}
       </dl>
       {reader.isOpen && <ProblemNote problem={error} />}
+      <ProblemNote problem={callsError} />
       <Diagnosis execution={execution} onChoose={choose} />
       <CleanupStatus execution={execution} onChoose={choose} onDone={reload} />
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
-            {shownDefinition && (
+            {shownDefinition && functionStep && (
+              <CallCanvas
+                key={id}
+                definition={shownDefinition}
+                calls={calls}
+                states={states}
+                chosen={call?.number}
+                onChoose={choose}
+              />
+            )}
+            {shownDefinition && !functionStep && (
               <Canvas
                 key={`${id} ${workflowAtEvent?.version ?? execution.workflow_version}`}
                 definition={shownDefinition}
@@ -368,10 +431,19 @@ export function ExecutionPage({ id }: { id: string }) {
                   now={now}
                   isLive={isLive && !past}
                   chosen={chosen}
+                  call={call?.number}
+                  hidden={functionStep?.id}
                   critical={critical}
                   onChoose={choose}
                 />
               )}
+              {tab === "variables" &&
+                event &&
+                (isLive && position.at === undefined ? (
+                  <button onClick={() => goToEvent(event.seq)}>Show the variables at the latest event</button>
+                ) : (
+                  <Variables execution={id} at={event.seq} />
+                ))}
               {tab === "history" && (
                 <History
                   events={events}
@@ -414,28 +486,17 @@ export function ExecutionPage({ id }: { id: string }) {
             </div>
           </div>
         </section>
-        {step && (
-          <StepPanel
-            key={step}
-            step={step}
-            execution={execution}
-            definition={shownDefinition}
-            inputs={inputs ?? null}
-            states={states}
-            bodies={bodies}
-            handler={handlers.get(step)}
-            winner={winnerOf(step)}
-            timeTravel={timeTravel}
-            stateAtEvent={ofStep}
-            place={position}
-            path={round}
-            latest={isLive && position.at === undefined ? events.length || undefined : undefined}
-            lastEvent={events.length}
-            onGo={moveTo}
-            onOrigin={showOrigin}
-            onClose={() => choose(undefined)}
-            onDone={reload}
-          />
+        {shownDefinition && marks ? (
+          <div className="source-column">
+            <SourceView
+              definition={shownDefinition}
+              marks={marks}
+              chosen={call?.location ?? shownDefinition.nodes?.find((node) => node.id === step)?.location}
+            />
+            {panel}
+          </div>
+        ) : (
+          panel
         )}
       </div>
       {isForking && event && (

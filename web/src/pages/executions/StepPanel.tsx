@@ -3,6 +3,7 @@
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
 import { type Definition, ENDED, type Execution, type Json, type Usage } from "../../api"
+import { functionStepOf } from "../../code/source"
 import { bytes, duration, formatUtcTime, formatTime, pluralize, sentence, shortId } from "../../format"
 import { type Handler, undoOf } from "../../graph/handlers"
 import { Masked } from "../../masks/Masked"
@@ -12,6 +13,9 @@ import { canonicalExpression, memberOf } from "../../components/valueTrace"
 import { href } from "../../route"
 import { nameOf, usePermission } from "../../session"
 import { LazyForkDialog } from "./Actions"
+import { isOpen } from "./calls/callStates"
+import { CallValues } from "./calls/CallValues"
+import type { FunctionCall } from "./calls/useCalls"
 import { ContinueButton, describeBreakpoint } from "./ContinueButton"
 import { StepLogs } from "./Logs"
 import { IterationPicker } from "./time-travel/IterationPicker"
@@ -36,6 +40,8 @@ interface StepPanelProps {
   handler: Handler | undefined
   /** The step that won, if this step is a race. */
   winner: string | undefined
+  /** The selected call, in a code workflow. */
+  call: FunctionCall | undefined
   timeTravel: TimeTravelResult
   /** The state at the selected event, if it includes this step's values. */
   stateAtEvent: StateAtEvent | undefined
@@ -54,10 +60,11 @@ interface StepPanelProps {
 export function StepPanel(props: StepPanelProps) {
   const { step, execution, definition, inputs, states, timeTravel, stateAtEvent, place, path, latest, onGo } =
     props
-  const { handler, winner, onClose, onDone } = props
+  const { handler, winner, call, onClose, onDone } = props
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
+  const isFunction = !!node && node === functionStepOf(definition)
   const usage = (stateAtEvent ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
   const ofStep = [...states.values()].filter(({ id }) => id === step)
   const all = path?.length ? ofStep.filter((state) => isWithin(state.path, path)) : ofStep
@@ -73,7 +80,11 @@ export function StepPanel(props: StepPanelProps) {
   )
   const refusals = why?.refused?.filter((refusal) => refusal.step === step) ?? []
   const canOperate = usePermission("executions:operate")
-  const canFork = canOperate && !handler && ["completed", "failed"].includes(main?.status ?? "")
+  const canFork =
+    canOperate &&
+    !handler &&
+    call?.status !== "registered" &&
+    ["completed", "failed"].includes(main?.status ?? "")
   const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
   const stuck = canOperate && isNow ? all.find(({ status }) => skippable.includes(status)) : undefined
   const link = (id: string) => (
@@ -93,7 +104,8 @@ export function StepPanel(props: StepPanelProps) {
         </button>
       </header>
       <p className="line">
-        {main && <StatusMark status={main.status} />} <span className="hint">{node?.type}</span>
+        {main && <StatusMark status={main.status} />}{" "}
+        <span className="hint">{call?.location ?? node?.type}</span>
         {canFork && (
           <button onClick={() => setForking(true)}>
             <GitFork size={13} aria-hidden="true" /> Fork from this step…
@@ -122,6 +134,7 @@ export function StepPanel(props: StepPanelProps) {
       )}
       {winner && <p className="note">The winner is {link(winner)}.</p>}
       {timeTravel.near &&
+        !call &&
         !timeTravel.isUnrecorded &&
         (stateAtEvent || place.at !== undefined || place.round) &&
         latest === undefined && (
@@ -134,7 +147,7 @@ export function StepPanel(props: StepPanelProps) {
             onGo={onGo}
           />
         )}
-      {latest !== undefined && (
+      {latest !== undefined && !call && (
         <p className="line">
           <button className="link" onClick={() => onGo({ at: latest })}>
             Inspect iterations and lineage at this event
@@ -151,7 +164,7 @@ export function StepPanel(props: StepPanelProps) {
           {keyOf(step, breakpoint.path)} is {describeBreakpoint(breakpoint)}
         </p>
       )}
-      {main?.waitsFor && !breakpoint && (
+      {main?.waitsFor && !breakpoint && !(isFunction && main.waitsFor === "loop") && (
         <p className="note">
           Waiting for <Linked text={main.waitsFor} />
         </p>
@@ -164,7 +177,11 @@ export function StepPanel(props: StepPanelProps) {
       )}
       <AccessDenials refusals={refusals} />
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
-      <InputsAndOutput {...props} />
+      {call ? (
+        <CallValues execution={execution.id} call={call} isOpen={!!main && isOpen(main.status)} />
+      ) : (
+        <InputsAndOutput {...props} />
+      )}
       <Collapsible
         title={`Attempts${all.length > 1 ? ` (${all.length} iterations)` : ""}`}
         open={all.length === 1}

@@ -1,7 +1,7 @@
 /** A Gantt chart that shows when each step was queued, running and waiting. */
 
 import { useVirtualizer } from "@tanstack/react-virtual"
-import { useMemo, useRef } from "react"
+import { useEffect, useMemo, useRef } from "react"
 import { duration } from "../../format"
 import type { Handler } from "../../graph/handlers"
 import { isAtBreakpoint, keyOf, type Span, type StepStates } from "./replay"
@@ -18,6 +18,10 @@ interface TimelineProps {
   now: number
   isLive: boolean
   chosen: string | undefined
+  /** The number of the selected call, in a code workflow. Only its row is then marked. */
+  call?: number
+  /** A step that gets no row. */
+  hidden?: string
   critical: ReadonlySet<string>
   onChoose: (step: string, path: number[]) => void
 }
@@ -29,6 +33,8 @@ export function Timeline({
   now,
   isLive,
   chosen,
+  call,
+  hidden,
   critical,
   onChoose,
 }: TimelineProps) {
@@ -36,9 +42,9 @@ export function Timeline({
   const rows = useMemo(
     () =>
       [...states.values()]
-        .filter(({ spans }) => spans.length)
+        .filter(({ id, spans }) => spans.length && id !== hidden)
         .sort((a, b) => a.spans[0].from - b.spans[0].from || a.seq - b.seq),
-    [states],
+    [states, hidden],
   )
   const virtual = useVirtualizer({
     count: rows.length,
@@ -46,6 +52,11 @@ export function Timeline({
     estimateSize: () => ROW_HEIGHT,
     overscan: 20,
   })
+  const callRow =
+    call === undefined ? -1 : rows.findIndex(({ id, path }) => id === chosen && path[0] === call)
+  useEffect(() => {
+    if (callRow >= 0) virtual.scrollToIndex(callRow)
+  }, [callRow, virtual])
   if (!rows.length) return <p className="hint">No steps have started yet.</p>
   const startTime = rows[0].spans[0].from
   const lastEnd = rows.reduce(
@@ -81,7 +92,7 @@ export function Timeline({
             const isNewPhase = handler?.phase !== handlers.get(rows[index - 1]?.id)?.phase
             const classes = [
               "line",
-              chosen === state.id && "chosen",
+              (call === undefined ? chosen === state.id : index === callRow) && "chosen",
               critical.has(state.id) && "critical",
               isNewPhase && "new-phase",
             ]

@@ -113,7 +113,11 @@ function apply(states: StepStates, event: HistoryEvent) {
     return
   }
   if (event.type in UNDO_STATUSES) {
-    const compensated = states.get(keyOf(event.step, event.path))
+    // A `ctx.undo` call has no earlier event. Nor has an item of a summarized loop, but its step has a state.
+    const isUndoCall = event.path?.length === 1 && !states.has(event.step)
+    const compensated = isUndoCall
+      ? stateOf(states, event.step, event.path!)
+      : states.get(keyOf(event.step, event.path))
     if (compensated) compensated.undo = UNDO_STATUSES[event.type as keyof typeof UNDO_STATUSES]
     return
   }

@@ -4,6 +4,8 @@ import { ChartColumn, History, Pencil, Play, Rocket, Trash2, Zap } from "lucide-
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { apiPath, send, type ExecutionSummary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
+import { functionStepOf } from "../../code/source"
+import { SourceView } from "../../code/SourceView"
 import { Changes } from "../../components/diff/Changes"
 import { Findings, stepMarkersOf, StepFindings } from "../../components/Findings"
 import { useValidation } from "../../components/useValidation"
@@ -107,6 +109,7 @@ export function WorkflowPage({ id }: { id: string }) {
     )
   const shown = changed?.union ?? definition
   const node = shown.nodes?.find((one) => one.id === step)
+  const isCode = !!functionStepOf(definition)
   const isLive = workflow.version === workflow.live_version
   const hasOthers = !!versions && versions.versions.length > 1
   const release = known && releaseShown(known, version)
@@ -137,9 +140,11 @@ export function WorkflowPage({ id }: { id: string }) {
             <button className="quiet" aria-label="Delete workflow" onClick={() => setDialog("delete")}>
               <Trash2 size={14} aria-hidden="true" />
             </button>
-            <a className="button" href={href(["editor", id], { version })}>
-              <Pencil size={13} aria-hidden="true" /> Edit
-            </a>
+            {!isCode && (
+              <a className="button" href={href(["editor", id], { version })}>
+                <Pencil size={13} aria-hidden="true" /> Edit
+              </a>
+            )}
             {known && !isReleasing && (hasOthers || !labelOf(known)) && (
               <button
                 onClick={() =>
@@ -204,7 +209,7 @@ export function WorkflowPage({ id }: { id: string }) {
           aria-label={hasTabs ? "Graph and versions" : undefined}
         >
           <section className="stage" aria-label="Graph">
-            <div className="canvas">
+            <div className={isCode ? "canvas with-source" : "canvas"}>
               <Canvas
                 key={`${workflow.version} ${against}`}
                 definition={shown}
@@ -224,6 +229,12 @@ export function WorkflowPage({ id }: { id: string }) {
                 })}
                 edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? flowStyles?.edgeClass(edge) ?? ""}
               />
+              {isCode && (
+                <SourceView
+                  definition={definition}
+                  chosen={changed?.steps.get(step!) === "removed" ? undefined : node?.location}
+                />
+              )}
             </div>
             {dataFlow && flowStyles && (
               <DataFlowTable

@@ -31,10 +31,14 @@ export interface StepType extends StepTypeDoc {
   level1?: Partial<StepTypeDoc>
 }
 
-/** Return the step types of a language version, with that version's documentation, in display order. */
+/**
+ * Return the step types of a language version, with that version's documentation, in display order.
+ *
+ * The built-in type `code` is left out, because only a deployment creates it.
+ */
 export const typesForLanguage = (all: StepType[], level: number): StepType[] =>
   all
-    .filter(({ levels }) => levels.includes(level))
+    .filter(({ levels, name, user }) => levels.includes(level) && (name !== "code" || user))
     .map((type) => (level === 1 ? { ...type, ...type.level1 } : type))
     .sort((a, b) => a.rank - b.rank || (a.package ?? "").localeCompare(b.package ?? ""))
 

@@ -36,11 +36,16 @@ export const isWithin = (path: number[], outer: number[]) =>
 /** Maps each loop to the steps of its body, including nested loops. An iteration starts at the first step. */
 export type LoopBodies = Map<string, Set<string>>
 
+const OTHER_BODY_PORTS = new Map<string | undefined, string>([
+  ["approval", "remind"],
+  ["code", "call"],
+])
+
 export function loopBodiesOf(definition: Definition | undefined): LoopBodies {
   const bodies: LoopBodies = new Map()
   const leaving = groupBySource(definition?.edges ?? [])
   for (const node of definition?.nodes ?? []) {
-    const port = node.type === "approval" ? "remind" : bodyPortOf(node, languageVersionOf(definition!))
+    const port = OTHER_BODY_PORTS.get(node.type) ?? bodyPortOf(node, languageVersionOf(definition!))
     const entries = (leaving.get(node.id) ?? []).filter((edge) => port && portOf(edge) === port)
     const body = new Set(entries.map(({ target }) => target))
     for (const step of body) for (const { target } of leaving.get(step) ?? []) body.add(target)
