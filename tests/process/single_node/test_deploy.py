@@ -135,7 +135,11 @@ def test_an_imported_workflow_belongs_to_the_package_of_its_own_file(node: Embed
     parent = 'import b\nfrom thaiyyal import workflow\n@workflow("a")\nasync def a(ctx):\n'
     write({"a.py": parent + "    return await ctx.child(b.main)\n", "b.py": notifier("b", "7")})
     ok(node.cli("deploy", "a.py"))
-    assert (result(node, "a"), run(node, "deploy", "b.py"), run(node, "deploy", "a.py")) == (7, {}, {})
+    assert (result(node, "a"), run(node, "deploy", "b.py"), run(node, "deploy", "b.py", "a.py")) == (
+        7,
+        {},
+        {},
+    )
 
 
 def test_versions_share_their_libraries_and_retain_the_library_versions(
