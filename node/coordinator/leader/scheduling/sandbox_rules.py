@@ -11,10 +11,11 @@ from node.language.messages import ControlPlan, SegmentPlan
 from node.language.mocks.provided_results import TEST_RUN_TYPES
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import SHAPES
+from node.language.v2.steps.code import CODE
 
 _BUILT_IN: Final = {
     1: frozenset({*LEVEL1, *TEST_RUN_TYPES}),
-    2: frozenset({*SHAPES, *TEST_RUN_TYPES} - {"task"}),
+    2: frozenset({*SHAPES, *TEST_RUN_TYPES} - {"task", CODE}),
 }
 
 

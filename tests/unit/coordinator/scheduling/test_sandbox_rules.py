@@ -32,6 +32,7 @@ def of_type(step_type: str, number: int, policy: StepPolicy | None = None) -> Co
 PLANS = {
     "python": of_type("pay_out", 1),
     "task": of_type("task", 2),
+    "function": of_type("code", 6),
     "http": of_type("http", 3),
     "hedged": of_type("pay_out", 4, StepPolicy(hedge=True)),
     "hurried": of_type("pay_out", 5, StepPolicy(schedule_to_start_s=0.001)),
@@ -69,7 +70,7 @@ async def start(rig: Rig, plan: str = "python") -> str:
     return request.execution_id
 
 
-@pytest.mark.parametrize(("owner", "plan"), [("default", "python"), ("*", "task")])
+@pytest.mark.parametrize(("owner", "plan"), [("default", "python"), ("*", "task"), ("default", "function")])
 async def test_a_python_step_waits_for_a_sandboxed_worker_and_reports_what_is_missing(tmp_path, owner, plan):
     async with without_sandbox(tmp_path) as rig:
         await put(rig, CONNECT, owner)
