@@ -18,7 +18,7 @@ def deploy(client, source, *, module="shop", version="1", register=True, **optio
             [write_steps_wheel(Path(folder), name, version, summary="", files=files, modules=[module])],
             name=name,
         )
-    described = client.packages.get(f"{name}=={version}").described["workflows"]
+    described = client.packages.get(f"{name}=={version}").described.get("workflows", {})
     added = {
         "packages": {name: version},
         "source": {f"{module}.py": text},

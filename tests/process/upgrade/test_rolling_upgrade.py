@@ -22,7 +22,9 @@ import pytest
 from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
 from cli.common import exits
 from node.coordinator.state.feature_levels import LEVEL
+from node.feature_levels import LEVEL_0_23
 from tests.stored_data import checks, contents
+from tests.support.code_packages import deploy
 from tests.support.nodes.cluster_load import Load, check_engines, check_logs
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess
@@ -30,7 +32,7 @@ from tests.support.samples.package_descriptions import one_step
 from tests.support.samples.wheels import make_wheel
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.client import Start
+from thaiyyal.client import ApiError, Start
 
 OPTIONS = ("--slots", "1")
 RATE_PAUSE_S = 0.05  # The pause between a client's batches, for a moderate load.
@@ -210,6 +212,50 @@ def check_packages_work(node: NodeProcess, folder: Path) -> None:
             lambda: node.request("GET", "/v1/executions?workflow=desk")["executions"], what="a start"
         )
         assert client.wait(started["id"], timeout_s=30).final_output == "hello"
+
+
+FUNCTION = """
+    from thaiyyal import workflow
+
+    @workflow
+    async def greet(ctx):
+        return "hello"
+"""
+STEP_NAMED_CODE = """
+    from thaiyyal import step_type
+
+    @step_type("code", effect="read")
+    def code(*, function: str) -> str:
+        return f"my own {function}"
+"""
+
+
+def test_functions_wait_for_the_upgrade_and_a_step_named_code_works_throughout(
+    tmp_path: Path, release: Release
+) -> None:
+    cluster = Cluster(tmp_path, options=OPTIONS)
+    try:
+        for name in ("v0", "v1"):
+            (upgrade if name == "v1" else release.run)(cluster.add(name, start=False)).start()
+            cluster.note(name)
+        old, new = cluster.nodes.values()
+        eventually(lambda: len(old.request("GET", "/v1/cluster/members")["members"]) == 2)
+        with new.client() as client:
+            deploy(client, STEP_NAMED_CODE, module="own")
+            client.register_workflow(one_step("code", function="step"), workflow_id="own")
+            assert client.run(workflow_id="own").final_output == "my own step"
+            with pytest.raises(ApiError, match=f"level {LEVEL_0_23}"):
+                deploy(client, FUNCTION)
+            assert [each.name for each in client.packages.list()] == ["code-own"]
+            assert old.stop() == 0
+            upgrade(old).start()
+            eventually(lambda: level(old)[0] == LEVEL, what="the level rises")
+            eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
+            deploy(client, FUNCTION)
+            assert client.run(workflow_id="greet").final_output == "hello"
+            assert client.run(workflow_id="own").final_output == "my own step"
+    finally:
+        cluster.close()
 
 
 def check_one_chain(cluster: Cluster, started: set[str]) -> None:

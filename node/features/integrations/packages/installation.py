@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.resources import StoredPackage, Wheel
 from node.coordinator.interface.scheduling import is_python
-from node.coordinator.interface.tables import encode, level_not_reached_error
+from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
 from node.feature_levels import LEVEL_0_23
 from node.features.integrations.packages.folders import PackageNotUnpacked
@@ -31,6 +31,7 @@ from node.features.integrations.packages.wheel_files import (
     read_wheel,
 )
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+from node.language.catalogue.custom_steps import GROUP
 from node.language.packages.descriptions import PackageDescription, has_private_steps
 from node.worker.hosts.interfaces import HostFailed
 
@@ -67,11 +68,8 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
         with service.folders.reserved(service.folders.path_of(here)):
             described = existing.described if existing else await _load_and_describe(service, here)
             _check_names(described, () if existing else call.node.step_types())
-            if described.workflows and service.node.level() < LEVEL_0_23:
-                assert service.node.coordinator is not None
-                raise level_not_reached_error(
-                    LEVEL_0_23, service.node.coordinator.state.membership.members.values()
-                )
+            if described.workflows:
+                call.check_level(LEVEL_0_23, "workflow functions")
             row = StoredPackage(
                 described, wheels, hashlib.sha256(encode(wheels)).hexdigest(), 0.0, call.caller.subject
             )
@@ -203,7 +201,7 @@ def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, 
         raise invalid_package(
             f"{text}: its entry point {ENTRY_POINT_GROUP} must name the module that defines them"
         )
-    loaded = {each["name"] for each in step_types}
+    loaded = {each["name"] for each in step_types if each["group"] == GROUP}
     for name in package.steps:
         if name == "task" or not (is_python(name, 1) and is_python(name, 2)):
             raise invalid_package(f"the step type {name} is built in: rename it, for example to mine.{name}")

@@ -263,7 +263,7 @@ class ObstacleChecker:
             )
         elif step.type == "task" and level == 2 and not has_template(data.get("step")):
             self._check_module(str(data.get("step")), f"{path}.step", all_workers)
-        elif step.type not in (SHAPES if level == 2 else LEVEL1):
+        elif step.overrides_builtin or step.type not in (SHAPES if level == 2 else LEVEL1):
             self._check_module(step.type, f"nodes[{step.index}].type", all_workers if level == 2 else workers)
         for name in sorted(getattr(step.data, "secrets", ())):
             self._check_secret(
