@@ -157,7 +157,9 @@ def _add_span(
         if usage.occupied:
             _set_occupancy(last, usage.occupied, is_loop=span.items is not None)
     own_s = (ended - ready) / 1e6
-    if span.items is not None:
+    if span.calls_s is not None:
+        last.items, own_s = span.items or 0, own_s - span.calls_s
+    elif span.items is not None:
         own_s = _apply_loop_time(span, step_rows, own_s)
     if span.waits:
         own_s -= _add_waits(rows, execution_row, span, step_rows, ran_us / 1e6)
@@ -195,6 +197,8 @@ def _set_occupancy(row: StepRow, occupied: tuple[AttemptOccupancy, ...], *, is_l
 
 def _step_timings(span: AttemptSpan, usage: Usage) -> _StepTimings:
     """Return the timings of a span's steps. If a step failed, it comes last."""
+    if span.calls_s is not None:  # The usage is that of all turns.
+        return [(span.steps[0][1], 0, usage.wall_us)]
     end, ids = span.end, dict(span.steps)
     ran: _StepTimings = []
     if end is not None:

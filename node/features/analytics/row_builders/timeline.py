@@ -37,6 +37,8 @@ _WAIT_BY_STAGE: Final[dict[int, str]] = {
     Stage.HELD: "pause",
 }
 _SCHEDULED: Final = int(EntryKind.SCHEDULED)
+_REACTION_S_MAX: Final = 1.0
+"""A function's call that stops within this time after another one has ended was cancelled because of that."""
 
 SpanKey = tuple[int | str, tuple[int, ...]]
 
@@ -50,6 +52,9 @@ class PlanLookup:
         self.steps = [tuple((step, plan.step_ids[step]) for step in each.steps) for each in segments]
         self.queues = [(each.policy and each.policy.queue) or "default" for each in segments]
         self.enclosing_loop = {each.index: loops[each.scope] for each in segments if each.scope in loops}
+        self.function = next((each.index for each in segments if each.steps[0] == plan.code_step), -1)
+        """The segment of the `code` step, or -1. It counts as a loop whose items are its calls."""
+        self.calls = {segment for segment, loop in self.enclosing_loop.items() if loop == self.function}
         self.types = dict(zip(plan.step_ids, plan.step_types, strict=True))
         """The step types by step ID."""
         self.phases = dict(_phases(plan))
@@ -98,6 +103,7 @@ class AttemptSpan(Struct):
     is_summed: bool = False  # Some or all of the loop's items have no journal entries.
     is_stray: bool = False  # An item of a summarized loop, whose ready time is unknown.
     is_critical: bool = False
+    calls_s: float | None = None  # For a `code` step, the time of its calls on the critical path.
 
     def add_wait(self, wait: WaitInterval) -> None:
         if self.waits is None:
@@ -156,6 +162,8 @@ class JournalTimeline:
             elif entry.kind != EntryKind.ACCEPTED:
                 self._handle_other_entry(entry, position)
         self._mark_critical()
+        if self._layout.calls:
+            self._measure_calls()
 
     def _key(self, entry: JournalEntry) -> SpanKey:
         return (entry.segment if entry.segment >= 0 or not entry.steps else entry.steps[-1][1]), entry.path
@@ -171,6 +179,8 @@ class JournalTimeline:
         return span
 
     def _schedule(self, entry: JournalEntry, position: int) -> None:
+        if entry.segment in self._layout.calls:
+            self._count_call(entry)
         key, before = self._key(entry), self._last
         if self._idle_since:
             self._add_execution_wait(entry.at)
@@ -181,6 +191,24 @@ class JournalTimeline:
         if key in self._open:  # A migration or its loop abandoned it without a journal entry.
             self._close(key, entry.at, position)
         self._open[key] = self._span(entry, position, entry.at, before)
+
+    def _count_call(self, entry: JournalEntry) -> None:
+        key = self._layout.function, ()
+        function = self._open.get(key)
+        if function is None or self._key(entry) in self._failed:
+            return
+        if function.items is None:
+            self._last = self._loops[key] = function
+        function.items = (function.items or 0) + 1
+
+    def _measure_calls(self) -> None:
+        layout = self._layout
+        calls = [each for each in self.spans if each.is_critical and each.ready.segment in layout.calls]
+        for span in [each for each in self.spans if each.ready.segment == layout.function]:
+            span.calls_s = sum(
+                max(min(_resumed_at(each), span.ended_at) - max(each.ready_at, span.ready_at), 0.0)
+                for each in calls
+            )
 
     def _add_execution_wait(self, at: float) -> None:
         if at > self._idle_since:
@@ -234,6 +262,13 @@ class JournalTimeline:
             and _resumed_at(last) == entry.at
         ):
             return  # This span was stopped because the last one failed.
+        if (
+            last is not None
+            and entry.kind == EntryKind.STOPPED
+            and entry.segment in self._layout.calls
+            and entry.at - _resumed_at(last) < _REACTION_S_MAX
+        ):
+            return  # The function did not wait for this call, which may be the timer of a timeout.
         self._last = span
         while loop := self._enclosing_loop(span):
             loop.last_item = span
