@@ -19,7 +19,7 @@ from cli.optimizer.common import NUMBER, call_optimizer, command_line, workflow_
 from cli.optimizer.patch_files import patch_for, print_patch
 from cli.ui.hints import with_node
 from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result, strip_control_chars
-from cli.workflows.definition_files import payload_tree
+from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import change_lines, print_lines
 from node.language.versions.difference import diff_definitions
 from thaiyyal.api.analytics.queries import JsonObject
@@ -143,6 +143,10 @@ def show_command(
     found = call_optimizer(addresses, lambda client: client.optimizer.suggestion(workflow, number))
     if as_json:
         print_json(found)
+    elif patch and code_of(payload_tree(found["before"])):
+        raise click.UsageError(
+            f"{workflow} is a Python function, so there is no patch; make the change in its code"
+        )
     elif patch:
         print_patch(
             patch_for(workflow, payload_tree(found["before"]), payload_tree(found["after"]), file), workflow
@@ -178,7 +182,8 @@ def _print_one(found: JsonObject) -> None:
     _print_evidence(found["evidence"])
     if found["state"] == "open":
         note("")
-        note(f"to try it:     {command_line('try', id, number)}")
+        if not code_of(payload_tree(found["before"])):
+            note(f"to try it:     {command_line('try', id, number)}")
         note(f"to decline it: {command_line('decline', id, number, '--reason TEXT')}")
 
 

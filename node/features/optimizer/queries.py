@@ -327,6 +327,8 @@ def _build_start_command(
         dict.fromkeys(request.numbers),
     )
     _check_available(leader)
+    if why := state.why_not_tried(leader.state, key):
+        raise Conflict(why)
     if not 0 < len(numbers) <= tried_at_once_max:
         text = f"specify 1 to {tried_at_once_max} suggestions (limit: tried_at_once_max)"
         raise RequestInvalid(f"numbers: {text}", code="invalid_value", problems=[Problem("numbers", text)])

@@ -17,7 +17,7 @@ from node.features.optimizer.analytics_queries import FindSuggestions, RuleResul
 from node.features.optimizer.outline import WorkflowOutline
 from node.features.optimizer.patches import PatchInvalid, apply_edits
 from node.features.optimizer.rules.rule import RuleContext
-from node.features.optimizer.safety import disturbs_saga
+from node.features.optimizer.safety import disturbs_function, disturbs_saga
 from node.features.optimizer.suggestion import RuleFinding
 from node.language.definition import LoadError
 from node.language.versions.fingerprint import definition_fingerprint
@@ -82,7 +82,7 @@ def run_rule(
     )  # fmt: skip
     try:
         for each in find(context.newest(attempts_looked_at_max)):
-            if disturbs_saga(outline, each.edits):
+            if disturbs_saga(outline, each.edits) or disturbs_function(outline, each.edits):
                 continue
             if (
                 fault := "another suggestion has the same key"

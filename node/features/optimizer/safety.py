@@ -54,7 +54,20 @@ def disturbs_saga(outline: WorkflowOutline, edits: Sequence[DefinitionEdit]) -> 
     )
 
 
+def disturbs_function(outline: WorkflowOutline, edits: Sequence[DefinitionEdit]) -> bool:
+    """Return whether the edits change more of a code workflow than its policies and timeouts."""
+    plan = outline.plan
+    return plan.code_step is not None and not all(
+        isinstance(edit, SetField)
+        and edit.step != plan.steps[plan.code_step].id
+        and (edit.path[0] == "policy" or edit.path == ("data", "timeout"))
+        for edit in edits
+    )
+
+
 def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool) -> Iterator[str]:
+    if before.plan.code_step is not None:
+        yield "the workflow is a Python function, so the change must be made in its code"
     fields = [edit for edit in edits if isinstance(edit, SetField)]
     if len(fields) < len(edits):
         yield "it adds, removes or reorders steps"

@@ -186,8 +186,21 @@ class RecordDecline(_UserCommand, frozen=True, tag=432):
         return AuditDescription("declineSuggestion", self.id, str(self.number))
 
 
-def applied_from_folder_message(workflow_id: str) -> str:
-    """Return the explanation of why a workflow that is applied from a folder cannot use auto mode."""
+def why_not_tried(state: State, key: str) -> str:
+    """Return why the optimizer must not register versions of the workflow, or "" if it may."""
+    if state.definitions[state.workflows[key].current.plan].plan.code_step is None:
+        return ""
+    return (
+        f"{name_of(key)[1]} is a Python function, and its next deployment would undo the change: make the change "
+        "in the code, with ctx.with_policy() or @workflow(policy=…), and release that version as a canary"
+    )
+
+
+def why_not_automatic(state: State, key: str) -> str:
+    """Return why the workflow cannot use auto mode, or "" if it can."""
+    if (why := why_not_tried(state, key)) or not state.workflows[key].applied:
+        return why
+    workflow_id = name_of(key)[1]
     return (
         f"{workflow_id} is applied from a folder, whose file would no longer match the live version: "
         f"`thaiyyal-node workflows optimizations show {workflow_id} NUMBER --patch` prints a patch that you "
@@ -202,8 +215,9 @@ class SetAutoMode(_UserCommand, frozen=True, tag=433):
     why: str = ""
 
     def check(self, state: State) -> None:
-        if _registered(state, self.workflow).applied and self.auto is not None:
-            raise Refusal("conflict", applied_from_folder_message(self.id))
+        _registered(state, self.workflow)
+        if self.auto is not None and (why := why_not_automatic(state, self.workflow)):
+            raise Refusal("conflict", why)
 
     def updated_row(self, row: WorkflowSuggestions, now: float) -> WorkflowSuggestions:
         return replace(row, auto=self.auto, auto_ended=self.why)

@@ -23,10 +23,10 @@ from node.features.optimizer.rows import (
     WorkflowSuggestions,
 )
 from node.features.optimizer.state import (
-    applied_from_folder_message,
     experiment_release,
     suggestions_row,
     track_record_of,
+    why_not_automatic,
 )
 from node.features.optimizer.suggestion import RuleFinding
 from node.json_fields import After, Count
@@ -201,7 +201,7 @@ def experiment_view(leader: Coordinator, key: str) -> ExperimentView | None:
 
 def _auto_view(leader: Coordinator, key: str, missing: str) -> AutoModeView:
     row = suggestions_row(leader.state, key)
-    refused = applied_from_folder_message(name_of(key)[1]) if leader.state.workflows[key].applied else missing
+    refused = why_not_automatic(leader.state, key) or missing
     if row.auto is None:
         return AutoModeView(False, refused=refused, note=row.auto_ended)
     _, why, is_over = check_auto_mode(leader, key, row.auto)

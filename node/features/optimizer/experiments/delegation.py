@@ -12,7 +12,7 @@ from node.caller import RECOVERY, Caller
 from node.coordinator.interface.authorization import is_barred, raise_denied, workflow_of
 from node.errors import Forbidden
 from node.features.optimizer.rows import AutoMode
-from node.features.optimizer.state import applied_from_folder_message
+from node.features.optimizer.state import why_not_automatic
 from node.tenants import name_of
 
 if TYPE_CHECKING:
@@ -77,6 +77,6 @@ def check_delegation(leader: Coordinator, key: str, stored: Caller, since: float
 
 def check_auto_mode(leader: Coordinator, key: str, auto: AutoMode) -> DelegationStatus:
     """Check whether auto mode may act. It can provide neither a fresh login nor an approval."""
-    if leader.state.workflows[key].applied:
-        return DelegationStatus(None, applied_from_folder_message(name_of(key)[1]), is_permanent=True)
+    if why := why_not_automatic(leader.state, key):
+        return DelegationStatus(None, why, is_permanent=True)
     return check_delegation(leader, key, auto.caller, auto.since)

@@ -123,6 +123,8 @@ class WhatIfSimulation:
         outcome = SimulationResult("too_few", "", len(real), max(self._background.count, len(real)))
         try:
             with _gc_disabled():
+                if self._recorded.control.code_step is not None or model.control.code_step is not None:
+                    raise _NoPrediction("unknown", "the simulator cannot run a workflow function")
                 self._check_count(scenario)
                 outcome = replace(
                     outcome,
