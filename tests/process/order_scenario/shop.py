@@ -36,6 +36,8 @@ class Shop(ExitStack):
         self.first_day = datetime.now(UTC).date()
         self.webhook_path = ""
         self.executions = {}
+        self.statement = ""  # the ID of the code workflow's execution, while it runs
+        self.takings = []  # the totals that it has received
         self.interventions = []  # the kind of each manual intervention, and the ID that the report must name
         self.totals = {}  # the fact `total` of the orders in which it is not the amount that was charged
         self.behaviours = {}  # the payment service's response to the next request for each of these orders
@@ -114,6 +116,9 @@ class Shop(ExitStack):
                 self._compare_analytics(client, charged, durations)
         assert self.admin.cost.report()["total"]["meters"] == FEE * len(charged)
         self._compare_compliance_report()
+        if self.statement:
+            self.takings.append(sum(charged.values()))
+            self.admin.signal(self.statement, "total", self.takings[-1])
 
     def _compare_api(self, client, outputs, durations):
         listed = client.list(workflow="order", status="completed", limit=200).executions

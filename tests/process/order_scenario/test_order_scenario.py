@@ -11,6 +11,7 @@ import pytest
 from tests.process.order_scenario import workflows
 from tests.process.order_scenario.shop import Shop
 from tests.process.order_scenario.workflows import FEE, SHIPPING
+from tests.support.code_packages import deploy
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import run_cli
 from tests.support.nodes.partitions import create_partition
@@ -59,6 +60,8 @@ def open_the_shop(shop):
     shop.webhook_path = admin.webhooks.put("orders", workflows.WEBHOOK).url
     shop.operator_token = admin.access.create_token("operator", role="operator")
     shop.operator = shop.client_with(shop.operator_token)
+    deploy(admin, workflows.STATEMENT)
+    shop.statement = admin.start(workflow_id="statement", inputs={"accountant": "cy@example.org"}).id
 
 
 def take_orders_from_the_webhook(shop):
@@ -280,6 +283,14 @@ def back_up_and_restore(shop):
     assert "Booked the fee of small-0." in logged
 
 
+def close_the_statement(shop):
+    id, shop.statement = shop.statement, ""
+    shop.admin.signal(id, "total", None)
+    lines = [f"cy@example.org: {total:.0f}" for total in [0, *shop.takings]]
+    assert shop.admin.wait(id, timeout_s=90).final_output == lines
+    assert shop.client_with(shop.operator_token).get(id).final_output == "[personal]"
+
+
 def seconds_since(time):
     return (datetime.now(UTC) - datetime.fromisoformat(time)).total_seconds()
 
@@ -300,4 +311,5 @@ STAGES = [
     use_up_the_budget,
     kill_the_leader_during_a_payment,
     back_up_and_restore,
+    close_the_statement,
 ]
