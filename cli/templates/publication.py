@@ -22,6 +22,7 @@ from cli.templates.check_command import NodeVaultScanner, hidden_files, print_fi
 from cli.templates.new_samples import SampleCollector, to_plain_json, value_lines
 from cli.templates.publish_options import PublishOptions
 from cli.ui.output import abbreviate_list, note, one_line, print_json
+from cli.workflows.definition_files import code_of
 from node.features.templates.folder import read_template_files
 from node.features.templates.format.index import PACKAGES, SIGNATURE, CatalogueRefused, CatalogueSizeCounter
 from node.features.templates.format.publishing.checks import ALLOWED, TemplateFinding, check_template
@@ -96,6 +97,9 @@ class TemplatePublisher:
     def _create_draft(self, id: str, tree: Tree, name: str, schedule: Tree | None = None) -> TemplateDraft:
         """Create the draft of a workflow, and the drafts of all workflows that it calls."""
         folder = self._options.folder
+        if code_of(tree):
+            text = f"{id} is a Python function, which cannot be a template; share its file, for `thaiyyal-node deploy`"
+            raise exits.Stop(one_line(text), exits.NOT_OK)
         if (
             not NAME.fullmatch(name)
             or name == PACKAGES

@@ -73,6 +73,8 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
 def _inputs(declared: DeclaredWorkflow) -> dict[str, Json]:
     _, *parameters = inspect.signature(declared.function).parameters.values()
     named = {each.name: each for each in parameters if each.kind is not each.VAR_KEYWORD}
+    if "batch" in (declared.policy or {}):
+        named.pop("batch", None)  # The engine supplies it, so a start does not.
     _, schemas = describe_parameters(declared.function, named)
     inputs = {name: _input(each, schemas[name]) for name, each in named.items()}
     for name in inputs.keys() & declared.classes.keys():

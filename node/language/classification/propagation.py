@@ -284,6 +284,10 @@ class ClassPropagator:
         match step.type:
             case "task":
                 return ClassifiedDataExit(step.id, "python", data["step"], classes)
+            case "code":
+                return ClassifiedDataExit(
+                    step.id, "python", data["function"], _sorted(self._seen[step.index])
+                )
             case "http" if data.get("client") is not None:
                 return ClassifiedDataExit(step.id, "client", _literal_or_computed(data["client"]), classes)
             case "http":

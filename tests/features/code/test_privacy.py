@@ -12,7 +12,7 @@ from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classification_rig import options, person
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 SHOP = """
     import asyncio, itertools, logging, sys
@@ -187,6 +187,11 @@ def test_everything_after_a_classified_value_is_classified(node, client, source,
     assert view["error"]["message"].endswith(f"ValueError: {who}")
     eventually(lambda: sum(who in line.text for line in client.logs(view["id"])) >= 4, what="the log lines")
     assert_hidden(node, who, view["id"])
+
+
+def test_the_data_flow_has_the_function_and_the_steps_that_it_calls(client):
+    exits = client.classification.data_flow("unstable").exits
+    assert {(each.kind, each.to) for each in exits} >= {("python", "unstable"), ("python", "echo")}
 
 
 def test_the_reason_of_a_nondeterministic_replay_is_classified(node, client):

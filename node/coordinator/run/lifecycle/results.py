@@ -178,6 +178,10 @@ def _done(
             _store_outputs(t, x, x, attempt, result)
         t.conclude(x, program, RESTARTED, None)
         return
+    if scope.body and (responders := program.plan.responders):  # A webhook sends a function's first response.
+        is_first = x.outputs.keys().isdisjoint(responders)
+        if is_first and not result.outputs.keys().isdisjoint(responders):
+            _store_outputs(t, x, x, attempt, result)
     following = program.following[segment]
     if following is not None:
         scope.phases[program.local[following]] |= LIVE

@@ -301,5 +301,7 @@ def _has_skipped_all_responses(leader: Coordinator, x: Execution, plan: ControlP
     program = definition.program if definition is not None else Program(plan)
     if program.restarts and not x.status:
         return False
+    if plan.code_step is not None and plan.responders:
+        return x.status == "completed"
     phases = (x.phases[program.local[program.segment_of(step)]] & PHASE_MASK for step in plan.responders)
     return all(phase in (SegmentPhase.DONE, SegmentPhase.SKIPPED) for phase in phases)

@@ -119,7 +119,11 @@ def check_responses(graph: StepGraph) -> None:
         if is_respond_step(step, 2) and graph.handler_of(step.id):
             text = "compensations and finally steps cannot respond to a webhook; connect the step to an error port"
             graph.problem(graph.path_of(step.id), text)
-        elif is_respond_step(step, 2) and (scope := graph.scope_of[step.id]):
+        elif (
+            is_respond_step(step, 2)
+            and (scope := graph.scope_of[step.id])
+            and not is_code_step(graph.steps[scope])
+        ):
             graph.problem(
                 graph.path_of(step.id),
                 f"a webhook gets only one response, but {scope!r} can run {step.id!r} many times; "
