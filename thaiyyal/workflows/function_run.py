@@ -71,7 +71,7 @@ class FunctionRun:
 
     is_over = False
     printed: dict[str, str] | None = None
-    """With `is_over` and `report_log`, this lets a host treat the run as the destination of `print`."""
+    """A host sends `print` output to the run through this attribute, `is_over` and `report_log`."""
 
     def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any]) -> None:
         self.declared: Final = declared

@@ -1,9 +1,10 @@
-"""What a workflow function may do: its types, its call sites, and the errors for what it must not do."""
+"""Tests the types and call sites of workflow functions, and the errors for their mistakes."""
 
 import gc
 
 import pytest
 
+from node.language.analysis.lint import lint_workflow
 from tests.support.rigs.code_rig import CodeDriver
 from thaiyyal.workflows import guards, registered
 from thaiyyal.workflows.definition import definition_of
@@ -103,6 +104,19 @@ def test_calls_are_found_in_helpers_classes_and_variables(drive):
         None,
         {"timeout_s": 5},
     ]
+
+
+def test_an_ordinary_function_has_no_validation_warnings(load):
+    load(
+        main_with(
+            "ctx.undo(write, await ctx.call(read, text))",
+            "await asyncio.gather(ctx.approval(title=text), ctx.signal(text), ctx.child('other'), ctx.sleep(1))",
+            "await ctx.call('http', method='POST', url=text, body={'a': text})",
+            "ctx.restart()",
+        )
+    )
+    [plan] = CodeDriver()._plans.values()
+    assert list(lint_workflow(plan)) == []
 
 
 def test_only_the_authors_own_text_is_a_template(drive):

@@ -261,6 +261,8 @@ def _check_approval(path: str, step: StepPlan, has_reminders: bool) -> Iterable[
 
 def check_approvals_in_loops(plan: Plan) -> Iterable[ValidationIssue]:
     """Warn about approvals whose rounds share a signal name, because a repeated request can decide the next one."""
+    if plan.code_step is not None:  # Every call of a function is in a loop, even if it is made only once.
+        return
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         if step.type == "approval" and plan.places[step.id].loops and not has_template(signal_of(step)):
             text = (
