@@ -158,7 +158,7 @@ def client(node):
 
 def seen_by(request, id):
     """Return everything that a caller can read about an execution, as text."""
-    parts = ("?steps=1", "/history", "/logs", "/definition", "/why")
+    parts = ("?steps=1", "/history", "/logs", "/definition", "/why", "/calls")
     paths = [f"/v1/executions/{id}{part}" for part in parts] + ["/v1/executions", "/v1/dead-letters"]
     return json.dumps([request("GET", path) for path in paths])
 
@@ -240,8 +240,8 @@ def test_a_step_that_is_classified_later_is_reclassified_in_the_history(node, cl
     client.classification.put("partly", steps={"lookup": "health"})
     assert client.classification.reclassify("partly").sealed == 1
     assert node.cli("privacy", "scrub").returncode == 0
-    definition = person(node, "viewer")("GET", f"/v1/executions/{id}?steps=1")
-    assert definition["final_output"] == "[health, personal]"
+    [call] = person(node, "viewer")("GET", f"/v1/executions/{id}/calls")["calls"]
+    assert "[health, personal]" in json.dumps(call)
     assert_hidden(node, who, id)
 
 
