@@ -91,7 +91,8 @@ class CallSites:
             self._visit(source, node)
 
     def _visit(self, source: FunctionSource, node: ast.Call) -> None:
-        if not source.is_method and (problem := problem_of_call(source.resolve(node.func), node)):
+        called = source.resolve(node.func)
+        if not source.is_method and (problem := problem_of_call(called, node) or _problem_of_step(called)):
             raise WorkflowInvalid(problem, source.file, node.lineno)
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
             return
@@ -234,6 +235,15 @@ def step_declaration(step: object) -> UserStepType | None:
     if isinstance(step, str):
         return known.get(step)
     return next((each for each in known.values() if each.function is step), None)
+
+
+def _problem_of_step(function: object) -> str:
+    """Return why a workflow must not call this step's function directly, or "" if it may."""
+    declared = step_declaration(function) if callable(function) else None
+    if declared is None or declared.effect == "pure":
+        return ""
+    name = getattr(function, "__name__", declared.name)
+    return f"{name}() is a step, and would run again when the workflow is replayed; use await ctx.call({name}, …)"
 
 
 def with_seconds(value: Any) -> Any:

@@ -127,6 +127,10 @@ class WorkflowContext:
 
     def sleep(self, duration: float | timedelta, /) -> _Call[None]:
         """Wait for a number of seconds, or a `timedelta`. `asyncio.sleep` and `asyncio.timeout` are durable too."""
+        if not isinstance(duration, int | float | timedelta):
+            raise TypeError(
+                f"ctx.sleep() takes a number of seconds or a timedelta, not {type(duration).__name__}"
+            )
         return self._run.sleep(with_seconds(duration), self._run.location_of(sys._getframe(1)))
 
     @overload
@@ -199,8 +203,9 @@ class WorkflowContext:
                 return site, arguments, f"{sites.own.name_of(file)}:{line}"
         raise StepFailed(
             f"this call of {target} was not found when the workflow was deployed. Write it as ctx.{method}(…) in the "
-            "workflow function, or in a function or class that the workflow names. Its policy, the name of an "
-            "integration step, and module-level values among its arguments must be constant",
+            "workflow function, or in a function or class that the workflow names. Name the context `ctx`, or annotate "
+            "its parameter as WorkflowContext. The call's policy, the name of an integration step, and module-level "
+            "values among its arguments must be constant",
             code="call_unknown",
             retryable=False,
         )
