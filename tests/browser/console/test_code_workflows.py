@@ -69,8 +69,8 @@ def test_an_execution_is_started_from_the_signature_and_followed_call_by_call(
     expect(page.get_by_role("region", name="result")).to_contain_text("receipt-7")
     box(page, "delivered[6]").click()
     expect(page.get_by_role("complementary")).to_contain_text("No result yet.")
-    client.signal(id, "delivered", "at the door")
-    expect(page.get_by_role("region", name="result")).to_contain_text("at the door")
+    client.signal(id, "delivered", "signed by Ann")
+    expect(page.get_by_role("region", name="result")).to_contain_text("signed by Ann")
     expect(box(page, "sleep[5]").locator(".is-cancelled")).to_be_visible()
     expect(lines(page, ".current")).to_have_count(0)
 
