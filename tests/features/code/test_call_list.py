@@ -66,8 +66,11 @@ def waiting_order(client):
     return id
 
 
-def test_calls_are_listed_while_the_execution_waits_and_after_it_has_ended(client):
+def test_calls_are_listed_while_the_execution_sleeps_and_after_it_has_ended(node, client):
     id = waiting_order(client)
+    eventually(
+        lambda: id not in node.parts.voter.coordinator.state.executions.awake, what="the execution to sleep"
+    )
     calls = client.calls(id)
     assert [(each.location, each.status, each.after_call, each.end_event) for each in calls] == [
         ("shop.py:12", "completed", None, 1),
@@ -105,9 +108,18 @@ def test_pages_are_limited_by_count_and_by_size(node, client):
     assert node.request("GET", f"/v1/executions/{id}/calls?after=99") == {"calls": [], "next_after": None}
     with pytest.raises(HTTPError, match="400"):
         node.request("GET", f"/v1/executions/{id}/calls?after=-1")
-    query = "query($id: ID!) { calls(id: $id, first: 40) { nodes { number } } }"
-    found = node.request("POST", "/v1/graphql", {"query": query, "variables": {"id": id}})
-    assert found["data"]["calls"]["nodes"] == [{"number": n} for n in range(40)], found
+
+    def edges(after):
+        query = (
+            "query($id: ID!, $at: String) { calls(id: $id, after: $at) { edges { cursor node { number } } } }"
+        )
+        found = node.request("POST", "/v1/graphql", {"query": query, "variables": {"id": id, "at": after}})
+        return found["data"]["calls"]["edges"]
+
+    whole = edges(None)
+    assert [each["node"]["number"] for each in whole] == list(range(40))
+    for at in (0, 30, 39):
+        assert edges(whole[at]["cursor"]) == whole[at + 1 :]
 
 
 def test_an_offloaded_argument_is_returned_whole(client):

@@ -600,9 +600,14 @@ def check_pages(kind: Any, page: Callable[[str, int, str | None], Json], items: 
 
 
 # `tenants` is empty on a node with one partition. The tests of partitions check its pages.
+# `calls` needs a code workflow. tests/features/code/test_call_list.py checks its pages.
 @pytest.mark.parametrize(
     "name",
-    [name for name, each in fields_of("Query").items() if is_connection(each.type) and name != "tenants"],
+    [
+        name
+        for name, each in fields_of("Query").items()
+        if is_connection(each.type) and name not in ("tenants", "calls")
+    ],
 )
 def test_a_list_resumes_after_each_cursor_with_exactly_the_remaining_items(
     world: PopulatedNode, name: str
