@@ -35,6 +35,8 @@ class LinkClaims(Struct, frozen=True, omit_defaults=True):
     """The loop path of the approval request, if the link's name is an approval step id. None for a signal name."""
     round: tuple[str, tuple[int, ...]] | None = None
     """The step id and loop path that receive the signal, if it belongs to a plain approval in a loop."""
+    is_from_call: bool = False
+    """Whether the path is that of the function's call that created the link, and not that of the approval."""
 
     @property
     def subject(self) -> str:

@@ -241,7 +241,11 @@ def _make_link_function(links: LinkSigner, loaded: LoadedPlan, task: Task) -> Si
         if approvals is None:
             return links.url(name, LinkClaims(to))
         if (approval := approvals.by_name.get(name)) is None:
-            return links.url(name, LinkClaims(to, round=approvals.round_of(name, step, task.path)))
-        return links.url(approval.id, LinkClaims(to, task.path[: approvals.depth(approval, step)]))
+            claims = LinkClaims(to, round=approvals.round_of(name, step, task.path))
+        else:
+            name, claims = approval.id, LinkClaims(to, task.path[: approvals.depth(approval, step)])
+        if loaded.plan.code_step is not None and (claims.path or claims.round):
+            claims = structs.replace(claims, is_from_call=True)
+        return links.url(name, claims)
 
     return link

@@ -12,6 +12,8 @@ from __future__ import annotations
 import hmac
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.call import Call
 from node.api.connections import error_reply
@@ -38,6 +40,7 @@ from node.errors import (
 from node.feature_levels import LEVEL_0_23
 from node.features.approvals.signed_links import approval_page, pages
 from node.features.approvals.signed_links.queries import (
+    FindLinkedCall,
     GetApprovalLinkTarget,
     GetSignalLinkTarget,
     SignedLinkTarget,
@@ -151,7 +154,17 @@ async def _verify_link(call: Call) -> LinkClaims:
         await vault.catch_up(CLUSTER)  # the link may use a newer key than this node knows
         if (claims := read()) is None:
             raise NotFound("this link is invalid or has expired")
-    return claims
+    return await _with_path_of_approval(call, claims) if claims.is_from_call else claims
+
+
+async def _with_path_of_approval(call: Call, claims: LinkClaims) -> LinkClaims:
+    """Replace the path of the call that created a link with that of its approval."""
+    step, path = claims.round or (call.parameters["signal"], claims.path or ())
+    with acting_as(None):
+        found = await call.call_leader(FindLinkedCall(call.parameters["id"], step, path[0]))
+    if found is None:
+        raise _gone()
+    return replace(claims, round=(step, found)) if claims.round else replace(claims, path=found)
 
 
 async def _link_target(call: Call, claims: LinkClaims) -> SignedLinkTarget:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct
@@ -14,7 +15,7 @@ from node.coordinator.interface.approvals import (
     may_still_wait_in,
     waiting_for,
 )
-from node.coordinator.interface.state import Execution, scope_at
+from node.coordinator.interface.state import CallHistory, Execution, scope_at
 from node.errors import NotFound
 
 if TYPE_CHECKING:
@@ -47,6 +48,39 @@ class FindLinkTenant(Query[str], frozen=True):
             return (await leader.executions.live_or_ended(self.execution_id))[0].tenant
         except NotFound:
             return ""
+
+
+class FindLinkedCall(Query[tuple[int, ...] | None], frozen=True):
+    """Returns the path of the approval that a function's call has linked to. See `linked_call`. Raises NotFound."""
+
+    method = "engine.linked_call"
+    allowed_callers = "any node"
+    execution_id: str
+    step: str
+    created_by: int
+
+    async def execute(self, leader: Coordinator) -> tuple[int, ...] | None:
+        history = (await leader.executions.live_or_ended(self.execution_id))[0].calls
+        return None if history is None else linked_call(history, self.step, self.created_by)
+
+
+def linked_call(history: CallHistory, step: str, created_by: int) -> tuple[int, ...] | None:
+    """Return the path of the call of the approval `step` that a link is for, or () if that call is still to come.
+
+    A round lasts until a call of the approval ends. A link is for the approval of its own round. The result is None if
+    that round has several approvals or several such links, because the link could then open someone else's approval.
+    """
+    calls = history.calls
+    if created_by >= len(calls):  # A retry has rewound the history.
+        return None
+    ends = [
+        at for at, event in enumerate(history.events) if event.call >= 0 and calls[event.call].step == step
+    ]
+    own = bisect_left(ends, calls[created_by].after)
+    in_round = [number for number, call in enumerate(calls) if bisect_left(ends, call.after) == own]
+    approvals = tuple(number for number in in_round if calls[number].step == step)
+    links = sum(calls[number].step == calls[created_by].step for number in in_round)
+    return approvals if links == 1 and (len(approvals) == 1 or (not approvals and own == len(ends))) else None
 
 
 class GetSignalLinkTarget(Query[SignedLinkTarget], frozen=True):
@@ -85,6 +119,8 @@ class GetApprovalLinkTarget(Query[SignedLinkTarget], frozen=True):
         # the link was created in this scope, so None means that it ended
         scope = scope_at(x, program, each.segment, self.path)
         may_open = scope is not None and may_still_wait_in(scope, program, each.segment)
+        if x.calls is not None and not self.path:  # The function has not called it yet.
+            may_open = may_still_wait(x, program, each.segment)
         return SignedLinkTarget(x.tenant, "decision" if may_open else "nothing", bool(x.key_rows))
 
 
@@ -106,7 +142,7 @@ def _accepted_input(
         )
 
     def may_wait(segment: int) -> bool:
-        if path is None:
+        if path is None or (x.calls is not None and not path):
             return may_still_wait(x, program, segment)
         scope = scope_at(x, program, segment, path)
         return scope is not None and not x.ending and may_still_wait_in(scope, program, segment)
