@@ -149,6 +149,7 @@ class Execution:
     restarted_from: str | None = None
     business_key: str | None = None  # a digest if it may be personal data
     starts_at: str | None = None  # set while a delayed, debounced or batched execution waits
+    calls_total: int | None = None  # None unless it runs a code workflow
 
     eta = RenamedField[ExpectedTime | None]()
 

@@ -376,6 +376,8 @@ class StepCount:
 
     def text(self, execution: Execution) -> str:
         """Summarize the counts, such as `14 steps, 1 skipped`, or `5 of 14 steps` if it has not completed."""
+        if (calls := execution.calls_total) is not None:
+            return f"{calls:,} call{'' if calls == 1 else 's'}"
         total, ran = execution.steps_total, len(self._ran) or execution.steps_done
         if execution.status != "completed":
             return f"{ran} of {total} steps"
@@ -500,7 +502,7 @@ def steps_table(execution: Execution, *, items_max: int | None = None) -> Table:
     A step in a loop shows at most `items_max` items, preferring unsuccessful ones, and the number omitted.
     """
     rows: list[tuple[Any, ...]] = []
-    for steps in _by_id(execution.steps or ()):
+    for steps in _by_id(execution.steps or ()) if execution.calls_total is None else ():
         shown_steps, more = steps, len(steps) - (items_max or len(steps))
         if more > 0:
             first = sorted(
@@ -510,7 +512,19 @@ def steps_table(execution: Execution, *, items_max: int | None = None) -> Table:
         rows += [_step_row(execution, step) for step in shown_steps]
         if more > 0:
             rows.append(("", f"{steps[0].id}[…]", steps[0].type, "", "", "", f"and {more:,} more items"))
+    if execution.calls_total is not None:
+        rows = _call_rows(execution, items_max)
     return plain_table(("", "STEP", "TYPE", "STATUS", "ATTEMPT", "TIME", "RESULT"), rows)
+
+
+def _call_rows(execution: Execution, calls_max: int | None) -> list[tuple[Any, ...]]:
+    """Return the rows of a function and its calls, in order. With `calls_max`, only the latest ones are shown."""
+    function, calls = (execution.steps or ())[:1], (execution.steps or ())[1:]
+    omitted = max(len(calls) - (calls_max or len(calls)), 0)
+    rows = [_step_row(execution, step) for step in (*function, *calls[omitted:])]
+    if omitted:
+        rows.insert(1, ("", "…", "", "", "", "", f"{omitted:,} earlier calls"))
+    return rows
 
 
 def _by_id(steps: Sequence[Step]) -> list[list[Step]]:

@@ -34,7 +34,7 @@ _REASONS_SHOWN: Final = 3
 _CHILD_DEPTH_MAX: Final = 3
 _PRINTED: Final = "cli.ui.wait_notices.printed"
 _EXECUTION_PATH: Final = re.compile(r"/v1/(?:executions|trials)/([^/]+)")
-_INDIRECT: Final = frozenset({"steps_before", "join", "loop"})
+_INDIRECT: Final = frozenset({"steps_before", "join", "loop", "calls"})
 _PROGRESSING: Final = frozenset({"running", "handing_out", "grant_under_way", "report_under_way"})
 
 

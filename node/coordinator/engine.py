@@ -238,6 +238,7 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
         None  # The earliest time at which a delayed, debounced or batched execution starts.
     )
     combines_starts: bool = False  # It may hold the inputs of other callers.
+    calls_total: int | None = None  # None unless it runs a workflow function.
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):

@@ -47,7 +47,9 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
         click.echo(f"{step}: {strip_control_chars(reason['text'])} ({reason['code']})")
         if reason["to_change"] and (reason["code"] != "in_doubt" or reason["to_change"] != why["to_change"]):
             click.echo(f"  to change it: {with_node(reason['to_change'])}")
-        if dead_letter_id := reason["detail"].get("dead_letter"):
+        if (dead_letter_id := reason["detail"].get("dead_letter")) and reason["detail"].get(
+            "resolvable", True
+        ):
             click.echo(
                 with_node(
                     f"  or supply its result: thaiyyal-node dead-letters resolve {dead_letter_id} --value JSON"

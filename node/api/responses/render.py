@@ -143,6 +143,8 @@ def execution_json(view: ExecutionView) -> bytes:
         _encode(view.tags) if view.tags else b"{}",
         b',"steps_total":%d,"steps_done":%d' % (view.steps_total, view.steps_done),
     ]
+    if view.calls_total is not None:
+        parts.append(b',"calls_total":%d' % view.calls_total)
     if view.business_key:
         parts += [b',"business_key":', _encode(view.business_key)]
     if view.starts_at is not None:

@@ -1,7 +1,8 @@
 """The rules that a feature's commands and extensions may call inside `apply`."""
 
 from node.coordinator.run.approvals.initiators import initiator_of
-from node.coordinator.run.calls.rewind import rewound, why_not_rewound
+from node.coordinator.run.calls.events import calls_max
+from node.coordinator.run.calls.rewind import reopened_by_retry, rewound, why_not_rewound
 from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.interventions.operation_rules import (
     blank_fork,

@@ -344,9 +344,8 @@ def _unambiguous(
         return found
     places = [_round_of(program, *each) for each in waiting]
     shown = format_names([f"step {step} at path {','.join(map(str, path))}" for step, path in places])
-    text = (
-        f"signal {name} was not accepted, because it does not name a round of the loop. Waiting now: {shown}"
-    )
+    what = "a round of the loop" if x.calls is None else "the call that it decides"
+    text = f"signal {name} was not accepted, because it does not name {what}. Waiting now: {shown}"
     raise RequestInvalid(text, code="path_required", status=409)
 
 

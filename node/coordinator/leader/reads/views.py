@@ -25,7 +25,7 @@ from node.coordinator.state.executions.journal import (
     timings_of,
 )
 from node.coordinator.state.executions.path_meter import PathMeter
-from node.coordinator.state.executions.scopes import decided_status, scopes_of, steps_given
+from node.coordinator.state.executions.scopes import decided_status, scopes_of, step_counts, steps_given
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
 from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
@@ -46,6 +46,8 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
         return "cancelling"
     if x.paused is not None and not x.ending:
         return "paused"
+    if x.calls is not None and x.calls.cancellation is not None and not decided_status(x):
+        return "cancelling"  # Its function is still handling the cancellation.
     if x.gate:
         return "queued"
     if x.active and x.started_at:
@@ -88,6 +90,7 @@ def view_of(
     usage = sum_usages(_attempt_usages(x)) if steps else None
     for meter in meters:
         usage = meter.with_total(x, plan, usage)
+    total, done = step_counts(x, plan)
     view = ExecutionView(
         id=x.id,
         workflow_id=x.workflow_id,
@@ -102,8 +105,9 @@ def view_of(
         priority=x.priority,
         tags=x.tags,
         tenant=x.tenant,
-        steps_total=len(names),
-        steps_done=len(outputs),
+        steps_total=total,
+        steps_done=done,
+        calls_total=None if plan.code_step is None else total - 1,
         steps=step_views(x, plan, is_running) if steps else None,
         usage=usage,
         parent=x.parent.id if x.parent is not None else None,
@@ -133,6 +137,7 @@ def starts_at(x: Execution) -> float | None:
 
 def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> ExecutionSummary:
     """Return the execution's summary for a list."""
+    total, done = step_counts(x, plan)
     return ExecutionSummary(
         id=x.id,
         workflow_id=x.workflow_id,
@@ -142,8 +147,8 @@ def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> Execut
         finished_at=x.finished_at or None,
         tags=x.tags,
         error_message=format_step_error(x.error) if x.error is not None else None,
-        steps_total=len(plan.step_ids),
-        steps_done=len(x.outputs),
+        steps_total=total,
+        steps_done=done,
         number=x.number,
         business_key=x.business_key,
         starts_at=starts_at(x),
@@ -201,7 +206,8 @@ def _attempt_usages(x: Execution) -> Iterator[Usage]:
 def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[StepView]:
     """Return views of all top-level steps and of the loop steps reached so far, in plan order and then by path.
 
-    The steps of a loop with a summarized history have the path of the loop itself.
+    The steps of a loop with a summarized history have the path of the loop itself. The calls of a function are in the
+    order in which it made them, and are followed by their compensations.
     """
     found: dict[tuple[int, tuple[int, ...]], _StepDraft] = {}
     for segment in plan.segments:
@@ -223,6 +229,10 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             state.in_doubt = True
             if state.status == "cancelled" or (state.status == "pending" and (x.status or write.path)):
                 state.status = "outcome_unknown"
+    order = sorted(found)
+    if x.calls is not None and plan.code_step is not None:
+        found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.
+        order.sort(key=lambda key: (len(key[1]), key[1][::-1]))
     return [
         StepView(
             id=plan.step_ids[step],
@@ -239,7 +249,7 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             phase="" if step not in handlers else "compensation" if handlers[step] else "finally",
             compensates=handlers.get(step, ""),
         )
-        for (step, path), state in sorted(found.items(), key=lambda item: item[0])
+        for (step, path), state in ((key, found[key]) for key in order)
         if not path
         or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
     ]
@@ -368,7 +378,7 @@ def _read_attempts(
                 Stage.TIMER: "timer",
                 Stage.SIGNAL: f"signal {attempt.name}",
                 Stage.BACKOFF: "retry",
-                Stage.LOOP: "loop",
+                Stage.LOOP: "calls" if step == plan.code_step else "loop",
                 Stage.CHILD: f"child {attempt.name}",
                 Stage.HELD: "resume" if x.paused is not None else "migration",
                 Stage.SLOT: "slot",

@@ -13,6 +13,7 @@ from node.coordinator.state.executions.call_history import NEVER, CallEvent, Cal
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import partial_body_bytes
+from node.coordinator.state.state import State
 from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.steps.control import error_value
@@ -23,9 +24,9 @@ _JOURNAL_ENTRIES_PER_CALL: Final = 8
 _SESSION_IDLE_S: Final = 60.0  # A host discards a function that has waited for this long.
 
 
-def calls_max(t: Transition) -> int:
+def calls_max(state: State) -> int:
     """Return the maximum number of calls in one execution."""
-    return t.state.limits.journal_max // _JOURNAL_ENTRIES_PER_CALL
+    return state.limits.journal_max // _JOURNAL_ENTRIES_PER_CALL
 
 
 def call_ended(
@@ -122,7 +123,9 @@ def fail_for_history(
     """Fail an execution whose history has reached a limit at this source line."""
     bytes_max = t.state.limits.loop_results_bytes_max
     what = (
-        f"{bytes_max} bytes of arguments and results" if history.size > bytes_max else f"{calls_max(t)} calls"
+        f"{bytes_max} bytes of arguments and results"
+        if history.size > bytes_max
+        else f"{calls_max(t.state)} calls"
     )
     text = (
         f"{location}: the history of the function exceeds its limit of {what}; "

@@ -74,6 +74,12 @@ def _retry_point(history: CallHistory) -> int:
     return min(points, default=len(history.events))
 
 
+def reopened_by_retry(history: CallHistory, program: Program) -> list[int]:
+    """Return the numbers of the calls that a retry would start again."""
+    before = rewound(history, program, _retry_point(history))
+    return [number for number in before.to_reopen if before.calls[number].cancelled_after == NEVER]
+
+
 def why_not_rewound(history: CallHistory, program: Program) -> str:
     """Return why a retry could repeat a write or lose a signal, or "" if it could not."""
     point = _retry_point(history)

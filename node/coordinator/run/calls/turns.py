@@ -78,7 +78,7 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
     first = len(history.calls)
     if turn.calls:
         size = full_size(spawn.items)
-        excess = first + len(turn.calls) - calls_max(t)
+        excess = first + len(turn.calls) - calls_max(t.state)
         if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
             history.size += size
             fail_for_history(t, x, program, history, turn.calls[-max(excess, 1)][1])

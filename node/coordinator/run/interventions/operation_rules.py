@@ -74,6 +74,12 @@ def cannot_skip(state: State, x: Execution, program: Program, step: int, path: t
     segment = segment_of(program, step)
     scope = scope_at(x, program, segment, path)
     at = "".join(f"[{index}]" for index in path)
+    if segment == program.function_segment:
+        return (
+            f"step {name} is the workflow function; skip one of its calls, using the `path` that `why` shows"
+        )
+    if scope is None and name in program.call_segments:
+        return f"the function is not waiting for {name}{at}; give the number of the call as `path`, as `why` shows it"
     if scope is None:
         return f"step {name} is not running at the loop path {list(path)}; use the `path` that is shown for the step"
     attempt = scope.attempts.get(segment)

@@ -17,7 +17,7 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.journal import Steps
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import RESTARTED
-from node.language.messages import ResourceSize
+from node.language.messages import ControlPlan, ResourceSize
 
 
 def scopes_of(execution: Execution) -> Iterator[Scope]:
@@ -103,6 +103,15 @@ def results_visible_in(
                 found[step] = enclosing.outputs[step]
         enclosing = parent_scope(execution, program, enclosing) if enclosing.body else None
     return found
+
+
+def step_counts(execution: Execution, plan: ControlPlan) -> tuple[int, int]:
+    """Return the total number of steps, and how many are done. A function counts as one step, and so does each call."""
+    history = execution.calls
+    if history is None:
+        return len(plan.step_ids) if plan.code_step is None else 1, len(execution.outputs)
+    ended = len(history.calls) - history.running - len(history.to_reopen)
+    return len(history.calls) + 1, ended + (execution.status == "completed")
 
 
 def times_migrated(execution: Execution) -> int:

@@ -53,6 +53,8 @@ def is_only_waiting(x: Execution, live: Mapping[str, Execution]) -> bool:
     """
     if x.active or x.ending or x.paused is not None or x.is_migrating:
         return False
+    if x.calls is not None and x.calls.cancellation is not None:  # Its status differs from that of a group.
+        return False
     if x.payloads or x.release or TEST_RUN_TAG in x.tags:
         return False
     if x.starter is not None and (x.gate or x.starter.is_backlog or x.starter.batch):

@@ -17,6 +17,7 @@ from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.executions.journal import format_step_error
 from node.coordinator.state.executions.recordings import NumberedEvent
+from node.coordinator.state.executions.scopes import step_counts
 from node.coordinator.state.executions.sleep import (
     BUSINESS_KEY_TAG,
     first_due,
@@ -29,6 +30,7 @@ from node.coordinator.state.store.history_pages import ImportedPage
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.feature_levels import LEVEL_0_23
+from node.language.messages import ControlPlan
 from node.tenants import key_of
 
 ShouldSleep = Callable[[float], bool]
@@ -53,7 +55,7 @@ class FinishedRow(msgspec.Struct, gc=False):
     record: bytes
 
 
-def finished_row(x: Execution, steps_total: int) -> FinishedRow:
+def finished_row(x: Execution, plan: ControlPlan) -> FinishedRow:
     """Return the history row of an ended execution."""
     return FinishedRow(
         x.number,
@@ -67,8 +69,7 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
         if x.business_key or BUSINESS_KEY_TAG in x.tags
         else x.tags,
         format_step_error(x.error)[:500] if x.error is not None else None,
-        steps_total,
-        len(x.outputs),
+        *step_counts(x, plan),
         x.plan,
         encode_execution(x),
     )
@@ -172,7 +173,7 @@ class FlushJob:
             count_max -= 1
         while len(self.finished) < len(self.ended) and count_max > 0:
             ended = self.ended[len(self.finished)]
-            self.finished.append(finished_row(ended.execution, len(ended.definition.plan.step_ids)))
+            self.finished.append(finished_row(ended.execution, ended.definition.plan))
             count_max -= 1
         if frozen or len(self.finished) < len(self.ended):
             return False

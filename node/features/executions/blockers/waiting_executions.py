@@ -18,10 +18,12 @@ from node.coordinator.interface.state import Execution, Gate, Stage, scopes_of
 from node.coordinator.interface.tasks import cleanup_problem
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.cleanup import explain_cleanup
+from node.features.executions.explanations.functions import is_nondeterministic
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import is_stalled, limit_text, stall_of
 from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.why import explain_whole
+from node.language.v2.steps.code import NONDETERMINISTIC
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -90,6 +92,16 @@ class _Scan:
             self._add_rejecting_limits(x, program)
         if problem := cleanup_problem(x, program):
             self._add_cleanup(x, program, "cleanup_blocked" if problem == "blocked" else "cleanup_failed")
+        if is_nondeterministic(self._state, x, program):
+            self._add_nondeterministic(x, program)
+
+    def _add_nondeterministic(self, x: Execution, program: Program) -> None:
+        cause = (NONDETERMINISTIC, x.tenant, x.workflow_id)
+        if self._is_new(cause):
+            text = f"execution {x.id}: {explain_whole(self._state, x, program, self._view, [])[0]}"
+            advice = f"thaiyyal-node why {x.id}"
+            self._report.add(cause, Blocker(NONDETERMINISTIC, text, advice, True, x.tenant, x.workflow_id))
+        self._report.count(cause, x)
 
     def _add_cleanup(self, x: Execution, program: Program, code: str) -> None:
         cause = (code, x.tenant, x.workflow_id)

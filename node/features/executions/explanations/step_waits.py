@@ -115,7 +115,8 @@ def explain_attempt(
             since=since,
             until=until,
             to_change=f"thaiyyal-node dead-letters redrive {dead_letter}",
-            detail={"dead_letter": dead_letter, "error": None if failure is None else failure.code},
+            detail={"dead_letter": dead_letter, "error": None if failure is None else failure.code}
+            | ({"resolvable": False} if attempt.segment == program.function_segment else {}),
         )
     return explain_ready(state, x, program, scope, attempt, view, reason)
 

@@ -32,6 +32,13 @@ from node.features.executions.explanations.cleanup import (
     explain_ended_cleanup,
     explain_futile_retry,
 )
+from node.features.executions.explanations.functions import (
+    explain_function,
+    explain_futile_function_retry,
+    function_reason,
+    history_warning,
+    with_location,
+)
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.start_waits import explain_pending_start
@@ -59,7 +66,7 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
             why = replace(why, to_change=problem)
         clauses, to_change = explain_ended_cleanup(x, program, why.to_change)
         why = replace(why, text=why.text + clauses, to_change=to_change)
-        if futile := explain_futile_retry(x, program):
+        if futile := explain_futile_retry(x, program) or explain_futile_function_retry(x, program):
             why = replace(why, reasons=[futile], to_change="")
     else:
         state, status = coordinator.state, status_of(x, coordinator.executions.is_running)
@@ -119,6 +126,8 @@ def explain_whole(
             f"{word}: no new steps are started; waiting for {format_count(x.active, 'attempt')}{at} to report"
         )
         return text, f"to end it without waiting: thaiyyal-node executions terminate {x.id}"
+    if function := explain_function(state, x, program):
+        return function
     if x.paused is not None:
         by = f" by {x.paused.by}" if x.paused.by else ""
         reason = f" ({x.paused.reason})" if x.paused.reason else ""
@@ -167,10 +176,14 @@ def explain_whole(
 
 def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> Iterator[StepWaitReason]:
     yield from cleanup_reasons(x, program)
+    if warning := history_warning(state, x, program):
+        yield warning
     count = 0
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
-            reason = explain_attempt(state, x, program, scope, attempt, view)
+            reason = function_reason(state, x, program, attempt) or with_location(
+                explain_attempt(state, x, program, scope, attempt, view), x, program, scope
+            )
             if (count := count + 1) <= REASONS_MAX and reason.code in ("running", "signal", "child"):
                 reason = _note_if_slow(reason, view.longer_than(x, scope, attempt))
             yield reason

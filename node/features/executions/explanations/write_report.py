@@ -27,6 +27,8 @@ from node.coordinator.interface.rules import (
     in_doubt_write,
     is_loop,
     key_suffix,
+    reopened_by_retry,
+    why_not_rewound,
     with_retry_state,
 )
 from node.coordinator.interface.state import (
@@ -159,6 +161,10 @@ class _ExecutionWrites:
             program,
             is_retried and not self._entries.lost_loops and not is_compensated(x),
         )
+        self._reopened: set[int] = set()  # The calls of a function that a retry starts again.
+        if self._is_retried and x.calls is not None:
+            self._is_retried = not why_not_rewound(x.calls, program)
+            self._reopened.update(reopened_by_retry(x.calls, program) if self._is_retried else ())
         self._dead_letters = (
             [dead_letter] if dead_letter is not None else list(state.deadletters.of_execution(x.id))
         )
@@ -206,7 +212,13 @@ class _ExecutionWrites:
 
     def _to_send(self) -> Iterator[WriteView]:
         x, program = self._x, self._program
-        if self._is_retried:
+        if self._is_retried and x.calls is not None:
+            for number in sorted(self._reopened):
+                step = x.calls.calls[number].step
+                segment, place = program.call_segments[step], place_key(step, (number,))
+                if program.writes[segment] and place not in self._entries.in_doubt:
+                    yield self._sent_as(segment, (number,), f"{place}:g{x.generation + 1}")
+        elif self._is_retried:
             root = [segment for segment, body in enumerate(program.scope_of) if body == 0]
             retried = replace(x, generation=x.generation + 1)
             yield from self._unsent(retried, retried, root)
@@ -259,8 +271,12 @@ class _ExecutionWrites:
         if program.scope_of[segment] in program.handler_of:  # A handler never runs twice under the same path.
             handler = scope_at(x, program, segment, entry.path)
             return handler is not None and segment in handler.attempts
+        if x.calls is not None and x.status:
+            return entry.path[0] in self._reopened
         if x.failed is not None:  # The normal flow has ended, and the cleanup runs.
             return False
+        if x.calls is not None:
+            return entry.path[0] in x.calls.to_reopen or scope_at(x, program, segment, entry.path) is not None
         loops: list[int] = []
         while body := program.scope_of[loops[0] if loops else segment]:
             loops.insert(0, program.loop_of[body])

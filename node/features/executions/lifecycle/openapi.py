@@ -75,6 +75,11 @@ SCHEMAS: Final[dict[str, Json]] = {
             "tags": TAGS,
             "steps_total": COUNT,
             "steps_done": COUNT,
+            "calls_total": {
+                **COUNT,
+                "description": "The number of calls that a workflow function has made. Absent for other workflows. "
+                "The function and each of its calls count as one step in `steps_total` and `steps_done`.",
+            },
             "steps": {"type": "array", "items": ref("Step"), "description": "With ?steps=1."},
             "usage": ref("Usage"),
             "parent": {
@@ -119,6 +124,7 @@ SCHEMAS: Final[dict[str, Json]] = {
         optional=(
             "business_key",
             "starts_at",
+            "calls_total",
             "inputs",
             "steps",
             "usage",
