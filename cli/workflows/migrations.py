@@ -19,6 +19,7 @@ from thaiyyal.client import Client
 
 _PROGRESS_INTERVAL_S: Final = 2.0
 _ID_CHARS: Final = 26
+_MOVABLE_SHOWN: Final = 20
 
 
 @click.command("migrate")
@@ -69,6 +70,7 @@ def migrate_command(
 ) -> None:
     """Move running executions to another workflow version.
 
+    A code workflow's execution can move if the new code repeats its history in a replay.
     The exit status is 1 if some executions cannot be moved.
 
     \b
@@ -181,6 +183,10 @@ def _print(migration: Migration, *, as_json: bool) -> None:
         return
     outcome = f"; {migration.outcome}" if migration.outcome else ""
     click.echo(one_line(f"{migration.workflow_id}: {_counts(migration)}{outcome}"))
+    for id in migration.movable[:_MOVABLE_SHOWN]:
+        click.echo(f"{'':9}{id}")
+    if len(migration.movable) > _MOVABLE_SHOWN:
+        click.echo(f"{'':9}… and {migration.moved - _MOVABLE_SHOWN:,} more; --json lists up to 1,000")
     for group in migration.effects:
         click.echo(f"{group.count:>7,}  {one_line(group.message)}")
         if group.reason == "letter_stays":

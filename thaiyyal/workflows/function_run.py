@@ -13,7 +13,6 @@ import heapq
 import math
 import random
 import re
-import reprlib
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -37,9 +36,7 @@ _TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
 _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
 _LINES_MAX: Final = 40
-_preview: Final = reprlib.Repr()
-_preview.maxstring = _preview.maxother = 60
-_preview.maxdict = 8
+_CALL_CHARS_MAX: Final = 4000
 
 Log = Callable[[str, str, Mapping[str, Any]], None]
 """Receives a log line as (stream, text, fields)."""
@@ -89,6 +86,9 @@ class FunctionRun:
         self._recorded: list[list[Any]] = request["calls"]
         self._recorded_events: int = request["received"]
         self._has_recorded_end: bool = request["has_ended"]
+        self.matched: Final[list[list[str]] | None] = [] if request.get("matches_calls") else None
+        """If this is a list, a replay ignores step IDs, and adds the step and the line of each recorded call."""
+        self.differs_at: tuple[str, int] | None = None  # a source line, and the number of a call or -1
         self.received = 0
         self.calls = 0
         self.open: Final[dict[int, _OpenCall]] = {}
@@ -182,13 +182,11 @@ class FunctionRun:
             return
         call = self.open.pop(number, None)
         if call is None:
-            self._differs(self._waiting_location(), f"it has not made call {number + 1}", number)
+            self._differs(self._waiting_location(), f"it has not made call {number}", number)
         elif call.waiter is None:
             return
         elif kind == STOPPED:
-            self._differs(
-                call.location, f"it still waits for call {number + 1}, which it had cancelled", number
-            )
+            self._differs(call.location, f"it still waits for call {number}, which it had cancelled", number)
         elif isinstance(call.waiter, asyncio.Future):
             if kind == RESULT:
                 call.waiter.set_result(value)
@@ -224,13 +222,22 @@ class FunctionRun:
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
-        elif (expected := self._recorded[number][:2]) != [step, arguments] and not _is_equivalent(
-            expected, [step, arguments], self.execution_id if self._is_fork else ""
-        ):
-            self._differs(location, f"its call {number + 1} is now {_describe(step, arguments)}", number)
+        elif not self._repeats(self._recorded[number], step, arguments):
+            now, before = _describe(step, arguments), _describe(*self._recorded[number][:2])
+            same = next((at for at, char in enumerate(now) if before[at : at + 1] != char), 0)
+            self._differs(location, f"its call {number} is now {_excerpt(now, same)}", number, same)
             raise _Abandoned
+        elif self.matched is not None:
+            self.matched.append([step, location])
         self.calls += 1
         return number
+
+    def _repeats(self, recorded: list[Any], step: str, arguments: dict[str, Any]) -> bool:
+        is_same_step = recorded[0] == step or self.matched is not None
+        return is_same_step and (
+            recorded[1] == arguments
+            or _is_equivalent(recorded[1], arguments, self.execution_id if self._is_fork else "")
+        )
 
     async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
         """Make a call, and return its plain result. Cancelling the task cancels the call."""
@@ -373,7 +380,11 @@ class FunctionRun:
             text = f"{type(error).__name__}: {error}".removesuffix(": ")
             lines = [
                 "Traceback (most recent call last):\n",
-                *traceback.format_list(frames[-_LINES_MAX:]),
+                *(
+                    line.replace(frame.filename, self.sites.own.name_of(frame.filename), 1)
+                    for frame in frames[-_LINES_MAX:]
+                    for line in traceback.format_list([frame])
+                ),
                 text,
             ]
             self.report_log("stderr", "".join(lines), {})
@@ -410,24 +421,26 @@ class FunctionRun:
         if self.received < self._recorded_events:
             return
         if self.calls < len(self._recorded):
-            self._differs(self._waiting_location(), f"it has not made call {self.calls + 1}", self.calls)
+            self._differs(self._waiting_location(), f"it has not made call {self.calls}", self.calls)
         for number, recorded in enumerate(self._recorded):
             if recorded[3] and number in self.open and number not in self._cancelled:
                 self._differs(
                     self.open[number].location,
-                    f"it still waits for call {number + 1}, which it had cancelled",
+                    f"it still waits for call {number}, which it had cancelled",
                     number,
                 )
         self._recorded, self._cancelled = [], set()
 
-    def _differs(self, location: str, text: str, number: int | None) -> None:
+    def _differs(self, location: str, text: str, number: int | None, position: int = 0) -> None:
         if self._mismatch:
             return
         self._is_abandoned = self.loop.is_stopped = True
+        self.differs_at = location, -1 if number is None else number
         self._mismatch = f"{location}: the function is not deterministic, or its code has changed: {text}"
         if number is not None and number < len(self._recorded):
             step, arguments, recorded_at, _ = self._recorded[number]
-            self._mismatch += f", but the history has {_describe(step, arguments)} from {recorded_at}"
+            recorded = _excerpt(_describe(step, arguments), position)
+            self._mismatch += f", but the history has {recorded} from {recorded_at}"
 
     # ---- logs
 
@@ -482,4 +495,12 @@ def _is_equivalent(first: Any, second: Any, fork_id: str) -> bool:
 
 
 def _describe(step: str, arguments: Mapping[str, Any]) -> str:
-    return f"{step}({', '.join(f'{name}={_preview.repr(value)}' for name, value in arguments.items())})"
+    return f"{step}({', '.join(f'{name}={value!r}' for name, value in arguments.items())})"
+
+
+def _excerpt(text: str, at: int) -> str:
+    """Shorten the description of a very large call to its start, and the part around the position `at`."""
+    part = _CALL_CHARS_MAX // 4
+    if len(text) > _CALL_CHARS_MAX and at > 3 * part:
+        text = f"{text[:part]}…{text[at - part :]}"
+    return text[:_CALL_CHARS_MAX] + "…" * (len(text) > _CALL_CHARS_MAX)

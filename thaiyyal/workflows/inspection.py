@@ -7,6 +7,11 @@ response has these fields:
 - `error`: `[code, message]` if the function differs from its history.
 - `tasks`: the stack of each task that is in the user's code, oldest first. A frame is `[file, line, function, source,
   locals]`, and the outermost one comes first. After the function has ended, its own last frame is the only one.
+
+For a migration, the request has `matches_calls`. Step IDs are then not compared, and the response also has:
+
+- `matched`: `[step, location]` for each recorded call that the function has repeated.
+- `differs_at`: `[location, call]` with an error. The call is -1 if the difference concerns none.
 """
 
 from __future__ import annotations
@@ -61,7 +66,8 @@ def replay(
     except StepFailed as differs:
         failure = differs
     try:
-        return {
+        matches = {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
+        return matches | {
             "outcome": run.outcome,
             "error": failure and [failure.code, failure.message],
             "tasks": describe_tasks(run) if shows_tasks and failure is None else [],

@@ -79,12 +79,16 @@ class FunctionReplay(Struct, frozen=True):
     error: StepError | None = None
     tasks: list[FunctionTask] = []
     mask: str = ""
+    matched: list[tuple[str, str]] = []  # This and `differs_at` need `matches_calls`. See inspection.py.
+    differs_at: tuple[str, int] | None = None
 
 
 class _HostResponse(Struct, frozen=True):
     outcome: Literal["", "completed", "failed", "cancelled"]
     error: tuple[str, str] | None
     tasks: list[list[tuple[str, int, str, str, dict[str, Any]]]]
+    matched: list[tuple[str, str]] = []
+    differs_at: tuple[str, int] | None = None
 
 
 class FunctionReplayer:
@@ -97,7 +101,13 @@ class FunctionReplayer:
         self._slots = asyncio.Semaphore(replays_max)
 
     async def replay(
-        self, x: Execution, definition: bytes, *, shows_tasks: bool = False, new_key: NewDataKey | None = None
+        self,
+        x: Execution,
+        definition: bytes,
+        *,
+        shows_tasks: bool = False,
+        matches_calls: bool = False,
+        new_key: NewDataKey | None = None,
     ) -> FunctionReplay:
         """Replay all events of `x.calls` on the code that a canonical definition pins, for the current caller.
 
@@ -120,6 +130,7 @@ class FunctionReplayer:
             pin, step, name, request = await asyncio.to_thread(
                 _request, x.id, definition, pinned, stored, keys
             )
+            request["matches_calls"] = matches_calls
             try:
                 response = await self.node.hosts.replay(
                     pin, x.tenant, workflow_for_steps(x), step, name, request, shows_tasks
@@ -130,6 +141,8 @@ class FunctionReplayer:
                     getattr(failed, "code", "invalid response") if locks else failed
                 )  # It may quote values.
                 raise Unavailable(f"{pin} could not replay the function: {reason}") from None
+        if matches_calls:  # The result has no values, so nothing is masked or audited.
+            return FunctionReplay(found.outcome, matched=found.matched, differs_at=found.differs_at)
         locks = [lock for lock in locks if lock.row not in seeds]
         masked = await self._mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
         cipher = self.node.vault.encryptor(x.tenant) or NO_ENCRYPTION

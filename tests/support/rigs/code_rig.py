@@ -56,7 +56,7 @@ def loaded(folder, source, prelude=PRELUDE):
             exec(compile(path.read_text(), str(path), "exec"), vars(module))
             yield module
         finally:
-            del sys.modules["shop"]
+            sys.modules.pop("shop", None)  # A test may load several versions.
 
 
 class CodeDriver(SagaDriver):

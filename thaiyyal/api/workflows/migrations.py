@@ -61,6 +61,7 @@ class Migration:
     held: int
     refusals: tuple[MigrationGroup, ...]
     effects: tuple[MigrationGroup, ...]
+    movable: Sequence[str] = ()  # In a dry run, the oldest 1,000 executions that could move.
 
     waiting = RenamedField[int]()
 

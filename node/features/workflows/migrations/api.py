@@ -44,8 +44,6 @@ from thaiyyal.api.workflows.names import parse_pin
 TAG: Final = "migrations"
 TAG_ABOUT: Final = "Migrate running executions to another version of their workflow"
 
-migration_named_max: Final = 1000
-"""The most executions that a request may list by ID."""
 _Version = Annotated[int, Meta(ge=1, le=2**53)]
 _Name = Annotated[str, Meta(min_length=1, max_length=100)]
 _Execution = Annotated[str, Meta(min_length=1, max_length=ADDRESS_CHARS_MAX)]
@@ -61,7 +59,9 @@ class MigrationBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     to: _Version | _Name
     from_: _Version | None = field(name="from", default=None)
-    executions: Annotated[list[_Execution], Meta(min_length=1, max_length=migration_named_max)] | None = None
+    executions: Annotated[list[_Execution], Meta(min_length=1, max_length=q.migration_named_max)] | None = (
+        None
+    )
     resend_unknown: bool = False
     wait_s: Annotated[float, Meta(ge=1, le=86_400)] = 600.0
     reason: ReasonText = ""
@@ -103,6 +103,7 @@ class MigrationResponse(Struct, frozen=True, kw_only=True):
         ),
     ]
     effects: Annotated[_Groups, Doc(f"Side effects on the migrated executions: {', '.join(EFFECTS)}.")]
+    movable: Annotated[list[str], Doc("In a dry run, the oldest 1,000 executions that could be migrated.")]
 
 
 @Route(

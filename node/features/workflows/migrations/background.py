@@ -194,9 +194,11 @@ class _MigrationQueue:
             except CannotMigrate as error:
                 command.turns.append(MigrationItem(id, number, refusal=error.finding))
                 continue
-            command.turns.append(MigrationItem(id, number, found and found[2]))
+            command.turns.append(
+                MigrationItem(id, number, found and found.inputs, replayed=found and found.replayed)
+            )
             if found is not None:
-                x, versions, inputs = found
+                x, versions, inputs, _ = found
                 command.bridges[x.plan] = versions.diff
                 work += len(x.journal) + len(versions.new.ids) + len(encode(inputs)) // 100
                 if work >= WORK_MAX:

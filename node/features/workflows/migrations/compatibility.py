@@ -24,6 +24,8 @@ from node.coordinator.interface.state import (
     State,
     scopes_of,
 )
+from node.features.workflows.migrations.function_calls import CallSteps, check_calls
+from node.features.workflows.migrations.function_replay import ReplayedCalls
 from node.features.workflows.migrations.layout import MigrationLayout, SettledSteps
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.sagas import (
@@ -42,6 +44,7 @@ class MigrationFit:
     """Describes how one execution maps onto the new version. Construction raises `CannotMigrate`.
 
     If the execution has active attempts, this is only a forecast. `is_running` says which of them are on a worker.
+    An execution whose function has been reached needs `replayed`.
     """
 
     def __init__(
@@ -51,6 +54,7 @@ class MigrationFit:
         versions: VersionPair,
         *,
         resend_unknown: bool,
+        replayed: ReplayedCalls | None = None,
         runs: Callable[[AttemptKey], bool] | None = None,
     ) -> None:
         self._state, self._x, self._versions = state, x, versions
@@ -66,14 +70,20 @@ class MigrationFit:
         """The segments in `segment_map` whose step has changed."""
         self.effects: dict[MigrationFinding, None] = {}
         self._check_execution()
+        self.call_steps = None if x.calls is None or replayed is None else CallSteps(x, versions, replayed)
+        if self.call_steps is not None:
+            check_calls(x, versions, self.call_steps)
         self.past = SettledSteps(x, versions)
         for step in sorted(self.past.results):
             self._check_finished_loop(step, self._counterpart(step))
-        for approval in x.closed or ():
+        for approval in (x.closed or ()) if x.calls is None else ():
             self._counterpart(self._old.program.segments[approval.segment].steps[0], is_of_root=False)
         self._started: dict[int, list[int]] = {}
         for segment in sorted({*x.attempts, *(x.kept or ()), *(x.doubts or ())}):
-            if self._has_started(segment, runs):
+            if x.calls is not None:  # The function continues, whatever has changed.
+                self.segment_map[segment] = self._new.program.function_segment
+                self._started[self._counterpart(self._main_step(segment))] = []
+            elif self._has_started(segment, runs):
                 self._map_started(segment)
         self.layout = MigrationLayout(versions, self.past, self._started)
         self._map_queued()
@@ -84,17 +94,17 @@ class MigrationFit:
         """The step whose change to the shared state was not saved, if any. See `MigrationState`."""
         self._check_signals()
         self._check_classification()
-        check_compensations(x, versions, self.past)
-        gained = list(gained_compensations(state, x, versions, self.past))
+        gained = []
+        if x.calls is None:  # The compensations of a function are calls, which the replay has repeated.
+            check_compensations(x, versions, self.past)
+            gained = list(gained_compensations(state, x, versions, self.past))
         self.compensations = [each for each in gained if isinstance(each, str)]
         """The top-level steps that have taken effect and gain `undo`, in topological order."""
         self.effects |= {each: None for each in gained if not isinstance(each, str)}
         self.deadline_left_s = check_deadline(x, versions, state.now)
 
     def _check_execution(self) -> None:
-        if self._x.ending:
-            raise CannotMigrate("ending")
-        check_no_cleanup(self._x)
+        check_continues(self._x, self._versions)
         if self._old.program.level != self._new.program.level:
             raise CannotMigrate("language")
         if len(self._x.journal) >= self._state.limits.journal_max:
@@ -218,7 +228,8 @@ class MigrationFit:
             and not resend_unknown
         ):
             raise CannotMigrate("outcome_unknown", id)
-        if dead_letter is not None and _starts_writes(program, attempt.segment):
+        is_function = attempt.segment == program.function_segment  # Its turn repeats no call.
+        if dead_letter is not None and not is_function and _starts_writes(program, attempt.segment):
             self.effects[MigrationFinding("letter_stays", id)] = None
         elif dead_letter is not None:
             self.effects[MigrationFinding("redriven", id)] = None
@@ -279,6 +290,15 @@ class MigrationFit:
                 is_pending and row is not None and before <= after <= set(row.classes)
             ):
                 raise CannotMigrate("marks", id, f"the class of {id}")
+
+
+def check_continues(x: Execution, versions: VersionPair) -> None:
+    """Refuse an execution that is ending, or a move between a graph and a workflow function."""
+    if (versions.old.program.function_segment < 0) != (versions.new.program.function_segment < 0):
+        raise CannotMigrate("kind")
+    if x.ending or (x.calls is not None and x.calls.outcome):
+        raise CannotMigrate("ending")
+    check_no_cleanup(x)
 
 
 def _has_iterations(attempt: Attempt | None, saved: SavedLoopProgress | None) -> bool:

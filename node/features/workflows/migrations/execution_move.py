@@ -33,6 +33,7 @@ from node.coordinator.interface.rules import (
     drop_edit,
     input_replaced,
     leave_gate,
+    make_ready,
     open_segment,
     park,
     pause_ready_attempts,
@@ -62,6 +63,7 @@ from node.coordinator.interface.tables import TimerKey, TimerSet
 from node.feature_levels import LEVEL_0_23
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit
+from node.features.workflows.migrations.function_calls import CallSteps, rename_calls
 from node.features.workflows.migrations.inputs import MigratedInputs, with_defaults
 from node.features.workflows.migrations.sagas import move_deadline, register_gained
 from node.features.workflows.migrations.version_diff import VersionPair
@@ -170,6 +172,20 @@ def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: Migratio
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.BREAKER:  # The leader checks its destination again.
                 _pause_instead(t, x, scope, attempt)
+    if fit.call_steps is not None:
+        _end_function_waits(t, x, versions, fit.call_steps)
+
+
+def _end_function_waits(t: Transition, x: Execution, versions: VersionPair, steps: CallSteps) -> None:
+    """Give the function a turn, because the new code may add calls. A call whose limit has changed queues again."""
+    old, new = versions.old.program, versions.new.program
+    function = x.attempts[old.function_segment]
+    if function.stage == Stage.LOOP:
+        make_ready(t, x, old, x, function)
+    for scope in (x.scopes or {}).values():
+        for at, attempt in scope.attempts.items():
+            if attempt.stage == Stage.SLOT and old.slots[at] != new.slots[steps.segment(at, scope.path)]:
+                _pause_instead(t, x, scope, attempt)
 
 
 def _pause_instead(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
@@ -202,11 +218,20 @@ def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
     if x.brought:
         x.brought = _migrate_fork_state(x.brought, versions)
     renumberer.by_segment(x, fit.segment_map.__getitem__)
-    bodies = [renumberer.body(body) for body in (x.scopes or {}).values()]
+    calls = fit.call_steps
+    bodies = [
+        renumberer.body(body) if calls is None else renumberer.call(body, calls)
+        for body in (x.scopes or {}).values()
+    ]
     x.scopes = {(body.body, body.path): body for body in bodies} or None
     x.closed = x.closed and [
-        replace(approval, segment=versions.segment(approval.segment)) for approval in x.closed
+        replace(
+            each, segment=calls.segment(each.segment, each.path) if calls else versions.segment(each.segment)
+        )
+        for each in x.closed
     ]
+    if calls is not None:
+        rename_calls(x, calls)
     x.phases, x.joins, x.chosen = layout.phases, layout.joins, layout.chosen or None
     x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
     x.unresolved += sum([body.body in program.reminders and len(body.path) == 1 for body in bodies])
@@ -285,6 +310,18 @@ class _Renumberer:
         for at in segments:
             body.phases[after.local[map_segment(at)]] = old.phases[before.local[at]]
         self.by_segment(body, map_segment)
+        return body
+
+    def call(self, old: LoopBody, steps: CallSteps) -> LoopBody:
+        """Return the renumbered scope of a function's call, in which only one step runs."""
+        before, after = self._versions.old.program, self._versions.new.program
+        [at] = old.attempts
+        found = steps.segment(at, old.path)
+        phases = bytearray([SegmentPhase.SKIPPED]) * after.scope_size[after.call_body]
+        phases[after.local[found]] = old.phases[before.local[at]]
+        outputs = dict.fromkeys(after.segments[found].steps, *old.outputs.values()) if old.outputs else {}
+        body = replace(old, body=after.call_body, phases=phases, outputs=outputs)
+        self.by_segment(body, lambda _: found)
         return body
 
     def _attempt(self, old: Attempt, segment: int) -> Attempt:

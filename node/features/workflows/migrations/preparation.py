@@ -7,12 +7,21 @@ from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec.structs import replace
+
 from node.coordinator.interface.definitions import CompiledDefinition
 from node.coordinator.interface.registry import belongs_to_workflow
 from node.coordinator.interface.runtime import scan_in_chunks, scan_lazily
 from node.coordinator.interface.state import Execution, SleepGroup, StoredDefinition
 from node.errors import ThaiyyalError
-from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs
+from node.features.workflows.migrations.compatibility import check_continues
+from node.features.workflows.migrations.function_replay import (
+    CallTargets,
+    ReplayedCalls,
+    call_targets,
+    replay_calls,
+)
+from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs, with_defaults
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.state import Migration
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair, diff_plans
@@ -65,6 +74,16 @@ class _CompiledPair(NamedTuple):
     versions: VersionPair
     old: InputBinder | None
     new: InputBinder | None
+    targets: list[CallTargets]  # of both versions
+
+
+class PreparedExecution(NamedTuple):
+    """An execution with everything that the leader computes for its move."""
+
+    x: Execution
+    versions: VersionPair
+    inputs: MigratedInputs
+    replayed: ReplayedCalls | None = None
 
 
 class MigrationPreparer:
@@ -76,15 +95,25 @@ class MigrationPreparer:
         self._new = leader.state.definitions[target]
         self._known: dict[bytes, _CompiledPair | str] = {}
 
-    async def prepare(self, id: str) -> tuple[Execution, VersionPair, MigratedInputs] | None:
-        """Return the execution, its versions and its new inputs, or None if it has ended. Raises `CannotMigrate`."""
+    async def prepare(self, id: str) -> PreparedExecution | None:
+        """Return the prepared execution, or None if it has ended. Raises `CannotMigrate`."""
         while (x := self._leader.state.executions.get(id)) is not None:
             pair = self._known.get(plan := x.plan)
             if isinstance(pair, str):
                 raise CannotMigrate("not_compiled", "", pair)
-            if pair is not None:
-                return x, pair.versions, migrate_inputs(x, *pair)
-            self._known[plan] = await self._compile_pair(self._leader.state.definitions[plan])
+            if pair is None:
+                self._known[plan] = await self._compile_pair(self._leader.state.definitions[plan])
+                continue
+            if x.calls is not None or pair.versions.new.program.function_segment >= 0:
+                check_continues(x, pair.versions)
+            inputs = migrate_inputs(x, pair.versions, pair.old, pair.new)
+            if x.calls is None:
+                return PreparedExecution(x, pair.versions, inputs)
+            number, moved = x.number, replace(x, context=with_defaults(x.context, inputs.defaults))
+            replayed = await replay_calls(self._leader, moved, self._new.payload, *pair.targets)
+            x = self._leader.state.executions.get(id)
+            if x is not None and (x.plan, x.number) == (plan, number):
+                return PreparedExecution(x, pair.versions, inputs, replayed)
         return None
 
     async def _compile_pair(self, definition: StoredDefinition) -> _CompiledPair | str:
@@ -98,15 +127,18 @@ class MigrationPreparer:
         for compiled, stored in zip((old, new), both, strict=True):
             if _numbering(compiled.control) != _numbering(stored.plan):
                 return "its step types differ from those of the node that registered it"
-        diff = await asyncio.to_thread(_diff, old, new)
-        return _CompiledPair(VersionPair(definition.program, self._new.program, diff), old.bind, new.bind)
+        diff, targets = await asyncio.to_thread(_diff, old, new)
+        return _CompiledPair(
+            VersionPair(definition.program, self._new.program, diff), old.bind, new.bind, targets
+        )
 
 
 def _numbering(plan: ControlPlan) -> object:
     return plan.step_ids, [segment.steps for segment in plan.segments], plan.edges
 
 
-def _diff(old: CompiledDefinition, new: CompiledDefinition) -> MigrationDiff:
+def _diff(old: CompiledDefinition, new: CompiledDefinition) -> tuple[MigrationDiff, list[CallTargets]]:
     assert old.full_plan is not None, "the language's compiler gives it"
     assert new.full_plan is not None
-    return diff_plans(old.full_plan(), new.full_plan())
+    plans = old.full_plan(), new.full_plan()
+    return diff_plans(*plans), [call_targets(plan) for plan in plans if plan.code_step is not None]

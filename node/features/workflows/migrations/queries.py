@@ -36,6 +36,8 @@ from node.tenants import key_of, own_tenant
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
 
+migration_named_max: Final = 1000
+"""The most executions that a request or a dry run lists by ID."""
 _YIELD_INTERVAL_S: Final = 0.001
 """The interval at which a dry run yields to the event loop."""
 
@@ -58,6 +60,7 @@ class MigrationView(Struct, frozen=True, array_like=True):
     row: Migration
     counted: MigrationCounts
     held: int
+    movable: list[str] = []  # Only a dry run sets it.
 
 
 class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
@@ -70,7 +73,7 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
     async def execute(self, leader: Coordinator) -> MigrationView:
         row, target = await _plan_migration(leader, "", self.wanted)
         preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
-        counts = MigrationCounts()
+        counts, movable = MigrationCounts(), list[str]()
         async for pending in pending_executions(leader, own_tenant(), row):
             id = pending.id
             if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
@@ -79,12 +82,13 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
             try:
                 if (found := await preparer.prepare(id)) is None:
                     continue
-                x, versions, inputs = found
+                x, versions, inputs, replayed = found
                 fit = MigrationFit(
                     leader.state,
                     x,
                     versions,
                     resend_unknown=row.resend_unknown,
+                    replayed=replayed,
                     runs=leader.executions.is_running,
                 )
                 check_defaults_visible(x, inputs)
@@ -92,6 +96,7 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
                 count_finding(counts.refusals, error.finding, id)
                 continue
             counts.moved += 1
+            movable += [id] * (len(movable) < migration_named_max)
             paused += x.active > 0
             for effect in fit.effects:
                 count_finding(counts.effects, effect, id)
@@ -99,6 +104,7 @@ class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
             replace(row, status=DRY_RUN, total=counts.moved + counts.refused, executions=None),
             counts,
             paused,
+            movable,
         )
 
 

@@ -37,6 +37,12 @@ class CannotMigrate(Exception):
 
 REFUSALS: Final = {
     "language": "the new version uses a different language version",
+    "kind": "one version is a graph and the other is a workflow function, and neither can continue the other's "
+    "progress: let the execution finish on its own version",
+    "replay_differs": "a replay on the new code differs from the history at {other}",
+    "replay_failed": "the leader cannot replay the function: {other}",
+    "call_changed": "a call of {step} is unfinished or in doubt, and the new version changes its {other}: migrate "
+    "again once the call has a result",
     "step_before": "{other} would have to run before {step}, which has already started",
     "step_gone": "{step} has already started, but the new version does not have it in the same place",
     "type_changed": "{step} has already started, but has a different type in the new version",

@@ -36,6 +36,7 @@ from node.features.workflows.migrations.execution_move import (
     pause_for_migration,
     resume_after_migration,
 )
+from node.features.workflows.migrations.function_replay import ReplayedCalls, is_replayed
 from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
@@ -296,6 +297,7 @@ class MigrationItem(Struct, frozen=True, array_like=True):
     number: int
     given: MigratedInputs | None = None
     refusal: MigrationFinding | None = None
+    replayed: ReplayedCalls | None = None  # Set for a workflow function, from feature level 20 on.
 
 
 class MoveExecutions(InternalCommand, frozen=True, tag=322):
@@ -334,8 +336,7 @@ class MoveExecutions(InternalCommand, frozen=True, tag=322):
             if x is None or x.number != item.number:
                 progress.counted.ended += 1
                 continue
-            inputs = item.given or MigratedInputs()
-            refusal = item.refusal or _migrate_one(t, row, progress, x, versions[x.plan], inputs, until)
+            refusal = item.refusal or _migrate_one(t, row, progress, x, versions[x.plan], item, until)
             if refusal is not None:
                 count_finding(progress.counted.refusals, refusal, x.id)
                 resume_after_migration(t, x)
@@ -347,15 +348,21 @@ def _migrate_one(
     progress: MigrationProgress,
     x: Execution,
     versions: VersionPair,
-    inputs: MigratedInputs,
+    item: MigrationItem,
     until: float,
 ) -> MigrationFinding | None:
+    inputs, fit = item.given or MigratedInputs(), None
     try:
-        fit = MigrationFit(t.state, x, versions, resend_unknown=row.resend_unknown)
+        if is_replayed(
+            x, item.replayed
+        ):  # Otherwise the function has continued, and the leader replays it again.
+            fit = MigrationFit(
+                t.state, x, versions, resend_unknown=row.resend_unknown, replayed=item.replayed
+            )
         check_defaults_visible(x, inputs)
     except CannotMigrate as error:
         return error.finding
-    if not x.active:
+    if fit is not None and not x.active:
         move_execution(
             t, x, versions, fit, inputs, row.to_version, migration=row.id, by=row.by, reason=row.reason
         )
@@ -370,5 +377,5 @@ def _migrate_one(
         active = (
             at for scope in scopes_of(x) for at, each in scope.attempts.items() if each.stage == Stage.ACTIVE
         )
-        return MigrationFinding("still_running", versions.old.program.last_steps[next(active)])
+        return MigrationFinding("still_running", versions.old.program.last_steps[next(active, 0)])
     return None

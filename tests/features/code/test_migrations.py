@@ -1,0 +1,253 @@
+"""Moves the executions of a workflow function to edited code, on the state machine and with real replays."""
+
+import textwrap
+
+import pytest
+from msgspec.structs import replace
+
+from node.api.shared.function_replays import FunctionReplay
+from node.coordinator.run import commands as c
+from node.coordinator.state.executions.scopes import times_migrated
+from node.features.workflows.migrations.function_replay import call_targets, match_calls
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.state import (
+    CreateMigration,
+    EndMigration,
+    Migration,
+    MigrationItem,
+    MoveExecutions,
+    paused_by,
+    total_counts,
+)
+from node.features.workflows.migrations.version_diff import diff_plans
+from node.language import codec
+from node.language.v2.steps.code import turn_request
+from node.worker.python_steps.user_steps import to_plain
+from tests.support.rigs.code_rig import CodeDriver
+from tests.support.rigs.saga_rig import ROOT, value
+from thaiyyal.workflows import registered
+from thaiyyal.workflows.inspection import replay
+
+KEY = "default", "mg"
+
+
+def source(body):
+    return "@workflow\nasync def main(ctx):\n" + textwrap.indent(textwrap.dedent(body).strip("\n"), "    ")
+
+
+class _Driver(CodeDriver):
+    def signal(self, name, payload=None):
+        return self.apply(c.Signal(ROOT, name, value(payload), migrations=times_migrated(self.root)))
+
+
+class Migrator:
+    """Runs the old code until it waits, and then does what the leader does in a migration."""
+
+    def __init__(self, load, old):
+        self._load = load
+        load(source(old))
+        self.driver = _Driver()
+        self.driver.begin()
+
+    def edit(self, new, *, resend_unknown=False):
+        """Load the new code, register it, and start a migration to it."""
+        self._load(source(new))
+        driver, other = self.driver, CodeDriver()
+        driver.packages = other.packages
+        self._target = driver.define(other.definitions["main"]).plan
+        driver.apply(c.RegisterWorkflow("main", self._target, "", ""))
+        fields = {"from_version": None, "executions": None, "wait_s": 60.0, "by": "ann", "reason": ""}
+        row = Migration(
+            id="mg", workflow_id="main", to_version=2, up_to=99, resend_unknown=resend_unknown, **fields
+        )
+        driver.apply(CreateMigration("default", row))
+
+    def check(self):
+        """Replay the history on the new code, and return the command for the result."""
+        x, plans = (
+            self.driver.root,
+            (self.driver._plans[self.driver.root.plan], self.driver._plans[self._target]),
+        )
+        item = MigrationItem(ROOT, x.number)
+        request = turn_request(ROOT, {}, codec.decode(replace(x.calls, session=None).turn_input()))
+        found = replay(registered()["main"], to_plain(request) | {"matches_calls": True}, shows_tasks=False)
+        try:
+            response = FunctionReplay(matched=found["matched"], differs_at=found["differs_at"])
+            item = replace(item, replayed=match_calls(x.calls, response, *map(call_targets, plans)))
+        except CannotMigrate as error:
+            item = replace(item, refusal=error.finding)
+        return MoveExecutions(*KEY, self._target, {x.plan: diff_plans(*plans)}, [item])
+
+    def migrate(self, new, **options):
+        """Return None if the execution has moved, and otherwise the refusal."""
+        self.edit(new, **options)
+        self.driver.apply(self.check())
+        counts = total_counts(self.driver.state, KEY)
+        self.driver.apply(EndMigration("default", "main", "mg", ""))
+        assert counts.moved + counts.refused == 1
+        assert (self.driver.root.plan == self._target) == bool(counts.moved)
+        return counts.refusals[0].finding if counts.refusals else None
+
+
+@pytest.fixture
+def started(load):
+    """Return a function that starts the body of a function, and runs its steps except for those in `until`."""
+    drivers = []
+
+    def start(old, until=()):
+        migrator = Migrator(load, old)
+        migrator.driver.run(until=until)
+        drivers.append(migrator.driver)
+        return migrator, migrator.driver
+
+    yield start
+    for driver in drivers:
+        driver.turns.discard_idle(0)
+
+
+def test_an_execution_continues_on_code_with_moved_lines_and_a_later_call(started):
+    migrator, driver = started('await ctx.call(write, "a")\nawait ctx.signal("go")\nreturn "old"')
+    new = (
+        'first = "a"\nawait ctx.call(write, first)\nawait ctx.signal("go")\nreturn await ctx.call(write, "b")'
+    )
+    assert migrator.migrate(new) is None
+    assert [call.location for call in driver.root.calls.calls] == ["shop.py:10", "shop.py:11"]
+    driver.signal("go")
+    assert (driver.result(), driver.written) == ("wrote b", ["a", "b"])
+    driver.check_recordings()
+
+
+def test_a_policy_for_one_of_two_equal_calls_renames_their_steps(started):
+    body = """
+        await {}.call(write, "a")
+        await ctx.call(write, "b")
+        {}.undo(write, "undo a")
+        ctx.undo(write, "undo b")
+        await ctx.signal("go")
+    """
+    migrator, driver = started(body.format("ctx", "ctx"))
+    assert migrator.migrate(body.format(*["ctx.with_policy(priority=1)"] * 2)) is None
+    steps = [call.step for call in driver.root.calls.calls]
+    assert steps == ["write", "write_2", "undo_write_3", "undo_write_4", "go"]
+    driver.cancel()
+    driver.run()
+    assert (driver.root.status, driver.written) == ("cancelled", ["a", "b", "undo b", "undo a"])
+    assert [key.split(":")[1] for key in driver.keys[2:]] == ["write_4", "write_3"]
+
+
+def test_an_open_call_runs_as_its_own_step_and_not_as_the_one_that_took_its_id(started):
+    body = 'return await ctx.call("set", values={"n": 1})'
+    migrator, driver = started(body, until=["set"])
+    driver.apply(c.Pause(ROOT, "ann", "", ""))
+    for _, ready in driver.ready():
+        driver.apply(c.AttemptWithheld(ROOT, ready.attempt.segment, ready.scope.path, ready.number))
+    assert (
+        migrator.migrate(f'if ctx.now().year < 1970:\n    await ctx.call("set", values={{"n": 2}})\n{body}')
+        is None
+    )
+    driver.apply(c.Resume(ROOT, "ann", "", ""))
+    assert driver.result() == {"n": 1}
+
+
+def test_calls_that_the_new_code_adds_to_the_current_wait_start_at_once(started):
+    migrator, driver = started('await ctx.signal("go")')
+    new = """
+        waits = [asyncio.create_task(ctx.signal(name)) for name in ("go", "stop")]
+        done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        return done.pop().result()
+    """
+    assert migrator.migrate(new) is None
+    driver.run()
+    driver.signal("stop", "stopped")
+    assert driver.result() == "stopped"
+
+
+def test_timers_and_decided_approvals_are_carried_over(started):
+    body = 'first = await ctx.approval(title="One")\nawait ctx.sleep(60)\nreturn [first.approved, {}]'
+    migrator, driver = started(body.format(1))
+    driver.signal("approval:approval", {"approved": True})
+    driver.run()
+    driver.wait(50)
+    assert (
+        migrator.migrate('if not ctx.execution_id:\n    await ctx.approval(title="Other")\n' + body.format(2))
+        is None
+    )
+    program = driver.state.definitions[driver.root.plan].program
+    assert [program.first_steps[each.segment] for each in driver.root.closed] == ["approval_2"]
+    driver.wait(10)
+    assert driver.result() == [True, 2]
+
+
+@pytest.mark.parametrize(
+    ("new", "step_id"),
+    [
+        ('await ctx.call(write, "other")\nawait ctx.signal("go")', "write"),
+        ('await ctx.call(read, "a")\nawait ctx.signal("go")', "write"),
+        ('ctx.undo(write, "a")\nawait ctx.signal("go")', "write"),
+        ('await ctx.call(write, "a")', "go"),
+    ],
+)
+def test_code_that_makes_a_different_call_is_refused_without_quoting_values(started, new, step_id):
+    migrator, driver = started('await ctx.call(write, "a")\nawait ctx.signal("go")')
+    refusal = migrator.migrate(new)
+    assert (refusal.reason, refusal.step) == ("replay_differs", step_id)
+    assert "shop.py:" in refusal.message
+    assert "other" not in refusal.message
+    assert driver.root.calls.session is not None
+
+
+def test_an_in_doubt_write_keeps_its_step_id_and_its_key(started):
+    body = 'await ctx.with_policy(on_exhausted="dead_letter").call(write, "a")'
+    migrator, driver = started(body, until=["write"])
+    driver.fail("write", "outcome_unknown")
+    assert migrator.migrate(f"{body}\nreturn 2", resend_unknown=True) is None
+    assert (driver.result(), driver.keys) == (2, [f"{ROOT}:write:0"])
+
+
+@pytest.mark.parametrize(
+    ("new", "reason"),
+    [
+        (
+            'if not ctx.execution_id:\n    await ctx.call(write, "b")\nawait ctx.with_policy({}).call(write, "a")',
+            "call_changed",
+        ),
+        (
+            'await ctx.with_policy({}, concurrency={{"max": 1, "key": "item.what"}}).call(write, "a")',
+            "call_changed",
+        ),
+        ('await ctx.with_policy({}, effect="read").call(write, "a")', "call_changed"),
+        ('await ctx.with_policy({}).call(write, "a")\nawait ctx.sleep(1)', "outcome_unknown"),
+    ],
+)
+def test_an_unfinished_write_is_refused_if_its_keys_or_its_effect_would_change(started, new, reason):
+    policy = 'on_exhausted="dead_letter"'
+    migrator, driver = started(f'await ctx.with_policy({policy}).call(write, "a")', until=["write"])
+    driver.fail("write", "outcome_unknown")
+    assert migrator.migrate(new.format(policy)).reason == reason
+
+
+def test_a_history_that_grows_after_the_replay_is_replayed_again(started):
+    old = 'await ctx.signal("one")\nawait ctx.signal("old")'
+    migrator, driver = started(old)
+    migrator.edit('await ctx.signal("one")\nawait ctx.signal("new")')
+    stale, plan = migrator.check(), driver.root.plan
+    driver.signal("one")
+    driver.run()  # The suspended function still has the old code.
+    driver.apply(stale)
+    assert (driver.root.plan, list(paused_by(driver.state, KEY))) == (plan, [ROOT])
+    driver.apply(migrator.check())
+    assert [each.finding.reason for each in total_counts(driver.state, KEY).refusals] == ["replay_differs"]
+    assert not driver.root.is_migrating
+
+
+def test_fixed_code_rescues_an_execution_that_is_paused_as_nondeterministic(started):
+    body = 'await ctx.call(write, {})\nawait ctx.signal("go")\nreturn "done"'
+    migrator, driver = started(
+        body.format('globals().setdefault("seen", []).append(1) or len(globals()["seen"])')
+    )
+    driver.turns.discard_idle(0)
+    driver.signal("go")
+    driver.run()
+    assert [each.error.code for each in driver.state.deadletters.letters.values()] == ["nondeterministic"]
+    assert migrator.migrate(body.format(1)) is None
+    assert (driver.result(), driver.written) == ("done", [1])
