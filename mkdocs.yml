@@ -24,6 +24,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Build workflows:
           - guides/editor.md
           - guides/drafts.md
+          - guides/code-workflows.md
           - guides/python-steps.md
           - guides/fan-out.md
           - guides/delays-and-polling.md
@@ -101,6 +102,7 @@ nav: # An entry without a title uses the first heading of its page.
           - guides/console-administration.md
       - Migrate:
           - guides/importing.md
+          - guides/from-temporal.md
           - guides/migrate-from-thaiyyal.md
   - Concepts:
       - concepts/executions.md
@@ -220,6 +222,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/language/python-steps.md
           - reference/language/package-steps.md
           - reference/language/version-1.md
+      - reference/code-workflows.md
       - reference/cli.md
       - reference/api.md
       - reference/openapi.md

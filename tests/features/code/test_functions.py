@@ -1,10 +1,12 @@
 """Tests the types and call sites of workflow functions, and the errors for their mistakes."""
 
 import gc
+import re
 
 import pytest
 
 from node.language.analysis.lint import lint_workflow
+from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import CodeDriver
 from thaiyyal.workflows import guards, registered
 from thaiyyal.workflows.definition import definition_of
@@ -217,3 +219,12 @@ def test_a_function_that_catches_everything_is_discarded_without_spinning(load, 
     d.turns.discard_idle(0)
     assert 0 < len(module.caught) < 200
     gc.collect()
+
+
+def test_the_example_in_the_readme_runs(drive):
+    [example] = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    d = drive(f"charge = write\n{example}")
+    d.begin("checkout", total=4.5)
+    d.run()
+    d.signal("delivered", None)
+    assert d.result() == "wrote 4.5"

@@ -24,6 +24,19 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "RECHECK_S": "Longest delay in noticing an expired deadline after the machine wakes from sleep"
         },
     },
+    "workflow_functions": {
+        "thaiyyal.workflows.guards": {
+            "busy_s_max": "CPU time of a function between two events; it then fails with `function_stuck`",
+            "blocked_s_max": "Time for which a function blocks between two events; it then fails in the same way",
+        },
+        "thaiyyal.workflows.turns": {
+            "sessions_max": "Suspended functions in one host process; the longest idle one is discarded",
+            "session_idle_s": "Idle time after which a suspended function is discarded; it is replayed when needed",
+        },
+        "thaiyyal.workflows.definition": {
+            "source_chars_max": "Length of the source files that a workflow version shows; further files are omitted"
+        },
+    },
     "replica_reads": {
         "node.cluster.rpc.leader_progress": {
             "running_reported_max": "Running attempts reported to a replica; with more, the leader serves their status",
