@@ -334,7 +334,7 @@ class FunctionRun:
             error = raised
         self._has_returned, ended_at = True, self.received - 1
         while not self._is_abandoned and (
-            others := [each for each in self.loop.tasks if each is not self.main]
+            others := [each for each in self.loop.tasks if each is not self.main and not each.done()]
         ):
             for task in others:
                 task.cancel()
