@@ -329,3 +329,17 @@ def test_time_travel_reconstructs_every_state(drive):
     d.fail("read")
     d.run()
     d.check_recordings()
+
+
+def test_a_limit_may_be_lowered_below_the_length_of_a_history(drive):
+    d = drive("""
+        @workflow
+        async def main(ctx):
+            while True:
+                await ctx.call(write, 1)
+    """)
+    d.begin()
+    d.do(*["write", "main"] * 5)
+    d.state.limits = msgspec.structs.replace(d.state.limits, journal_max=24)
+    d.run()
+    assert d.root.error.code == "history_too_long"

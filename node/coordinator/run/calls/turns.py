@@ -81,7 +81,7 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         excess = first + len(turn.calls) - calls_max(t.state)
         if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
             history.size += size
-            fail_for_history(t, x, program, history, turn.calls[-max(excess, 1)][1])
+            fail_for_history(t, x, program, history, turn.calls[-max(excess, 1) :][0][1])
             return
         history.size += size
         _record_calls(t, x, history, spawn, turn)
