@@ -173,6 +173,7 @@ class WorkflowContext:
 
         The function unwinds as for an exception, so its `finally` blocks run. Unread signals go to the new execution.
         """
+        inspect.signature(self._run.declared.function).bind_partial(self, **inputs)  # Rejects unknown names.
         raise RestartRequested(*self._prepare("restart", "restart", {"inputs": self._run.inputs | inputs}))
 
     def now(self) -> datetime:

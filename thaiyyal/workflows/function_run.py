@@ -339,7 +339,7 @@ class FunctionRun:
             for task in others:
                 task.cancel()
             await asyncio.gather(*others, return_exceptions=True)
-        restart = next((each for each in _causes(error) if isinstance(each, RestartRequested)), None)
+        restart = first if isinstance(first := _first_member(error), RestartRequested) else None
         if restart is not None and not self._is_cancelled and not self._is_abandoned:
             try:
                 await self.call(
@@ -361,8 +361,7 @@ class FunctionRun:
         self.failed_at = min(
             [ended_at, *(each.event for each in _causes(error) if isinstance(each, CallFailed))]
         )
-        while isinstance(error, BaseExceptionGroup):
-            error = error.exceptions[0]
+        error = _first_member(error) or error
         frames = [
             each for each in traceback.extract_tb(error.__traceback__) if each.filename in self.sites.own
         ]
@@ -464,6 +463,13 @@ def stored_copy(value: Any, what: str) -> Any:
     except (NotPlain, UnicodeError) as error:
         reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
         raise StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False) from None
+
+
+def _first_member(error: BaseException | None) -> BaseException | None:
+    """Return the exception that stands for a group. Any other exception takes precedence over a restart."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    return min(map(_first_member, error.exceptions), key=lambda each: isinstance(each, RestartRequested))
 
 
 def _causes(error: BaseException | None) -> Iterator[BaseException]:

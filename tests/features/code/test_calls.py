@@ -343,3 +343,24 @@ def test_a_limit_may_be_lowered_below_the_length_of_a_history(drive):
     d.state.limits = msgspec.structs.replace(d.state.limits, journal_max=24)
     d.run()
     assert d.root.error.code == "history_too_long"
+
+
+@pytest.mark.parametrize("moment", ["during the turn", "after the turn"])
+def test_a_cancellation_prevents_a_restart_that_has_not_happened_yet(drive, moment):
+    d = drive("""
+        @workflow
+        async def main(ctx):
+            ctx.undo(write, await ctx.call(read, "undone"))
+            ctx.restart()
+    """)
+    d.begin()
+    d.do("read")
+    turn = d.dispatch("main")
+    if moment == "during the turn":
+        d.cancel()
+    d.report(turn)
+    d.cancel()
+    d.do("restart")
+    assert len(d.executions) == 1
+    d.run()
+    assert (d.root.status, d.written) == ("cancelled", ["undone"])

@@ -167,6 +167,7 @@ def test_a_mistake_in_the_source_is_found_at_deployment(load, line, advice):
         ("await ctx.sleep('1h')", "function_failed", "timedelta"),
         ("await asyncio.Event().wait()", "deadlock", "never"),
         ("1 / 0", "function_failed", "ZeroDivisionError"),
+        ("text or ctx.restart(text='a', txet='b')", "function_failed", "txet"),
     ],
 )
 def test_a_mistake_at_run_time_fails_the_execution_with_its_line(drive, line, code, advice):
@@ -228,3 +229,10 @@ def test_the_example_in_the_readme_runs(drive):
     d.run()
     d.signal("delivered", None)
     assert d.result() == "wrote 4.5"
+
+
+def test_an_exception_in_a_finally_block_replaces_a_restart(drive):
+    d = drive(main_with("if text: return", "try: ctx.restart(text='again')", "finally: 1 / 0"))
+    d.begin()
+    d.run()
+    assert [x.status for x in d.executions.values()] == ["failed"]

@@ -173,6 +173,11 @@ def _done(
         and segment in program.restarts
         and program.segments[segment].steps[-1] in result.outputs
     ):
+        if x.calls is not None and x.calls.cancellation is not None:  # The function had already ended.
+            t.conclude(
+                x, program, "cancelled", StepError("cancelled", x.calls.cancellation, None, retryable=False)
+            )
+            return
         x.saga.restart_step = program.last_steps[segment]
         if scope.body:  # The scope of a function's call is gone when the successor starts.
             _store_outputs(t, x, x, attempt, result)
