@@ -73,8 +73,11 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         ready = self.ready
         while ready and not self.is_stopped:
             handle = ready.popleft()
-            if not handle.cancelled():
-                handle._run()
+            try:
+                if not handle.cancelled():
+                    handle._run()
+            except SystemExit:
+                pass  # The task has stored this exception, and passes it on to the code that awaits it.
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None

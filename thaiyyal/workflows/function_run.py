@@ -18,7 +18,7 @@ import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from dataclasses import dataclass
-from itertools import repeat
+from itertools import chain, repeat
 from types import FrameType
 from typing import Any, Final
 
@@ -37,6 +37,7 @@ _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
 _LINES_MAX: Final = 40
 _CALL_CHARS_MAX: Final = 4000
+_DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 Log = Callable[[str, str, Mapping[str, Any]], None]
 """Receives a log line as (stream, text, fields)."""
@@ -104,7 +105,7 @@ class FunctionRun:
         self.failed_at = 0
         self._mismatch = ""
         self._refusals = 0
-        self._is_abandoned = self._is_cancelled = self._has_returned = False
+        self._is_abandoned = self._is_cancelled = self._has_returned = self._has_cancelled_calls = False
         self.main: asyncio.Task[None] | None = None
         self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
         self._log: Log | None = None
@@ -167,7 +168,8 @@ class FunctionRun:
                 "the function waits for something that can never happen, because none of its calls is running"
             )
             self._abandon(self._waiting_location(), text, "deadlock")
-        if self.outcome:
+        if self.outcome and not self._has_cancelled_calls:
+            self._has_cancelled_calls = True
             for number in list(self.open):
                 self.cancel(number)
         if self.received <= self._recorded_events:
@@ -459,10 +461,23 @@ def stored_copy(value: Any, what: str) -> Any:
     try:
         packed = pack(value)
         packed.partition(b"\0")[0].decode()
-        return unpack(packed)
+        copy = unpack(packed)
+        if packed.count(b"[") + packed.count(b"{") > _DEPTH_MAX and _is_too_deep(copy):
+            raise NotPlain(f"it is nested more than {_DEPTH_MAX} levels deep")
+        return copy
     except (NotPlain, UnicodeError) as error:
         reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
         raise StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False) from None
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(_DEPTH_MAX):
+        members = (
+            each.values() if type(each) is dict else each for each in level if type(each) in (dict, list)
+        )
+        level = list(chain.from_iterable(members))
+    return bool(level)
 
 
 def _first_member(error: BaseException | None) -> BaseException | None:

@@ -167,6 +167,7 @@ def test_a_mistake_in_the_source_is_found_at_deployment(load, line, advice):
         ("await ctx.sleep('1h')", "function_failed", "timedelta"),
         ("await asyncio.Event().wait()", "deadlock", "never"),
         ("1 / 0", "function_failed", "ZeroDivisionError"),
+        ("import json; await ctx.call(write, json.loads('[' * 300 + ']' * 300))", "not_storable", "nested"),
         ("text or ctx.restart(text='a', txet='b')", "function_failed", "txet"),
     ],
 )
@@ -236,3 +237,12 @@ def test_an_exception_in_a_finally_block_replaces_a_restart(drive):
     d.begin()
     d.run()
     assert [x.status for x in d.executions.values()] == ["failed"]
+
+
+def test_sys_exit_in_a_task_fails_only_its_execution(drive):
+    d = drive(
+        main_with("async def leave(): sys.exit(3)", "await asyncio.gather(leave())", before="import sys")
+    )
+    d.begin()
+    d.run()
+    assert (d.root.error.code, d.root.error.message) == ("function_failed", "shop.py:10: SystemExit: 3")
