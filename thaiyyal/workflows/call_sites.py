@@ -10,7 +10,7 @@ import ast
 import inspect
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import cache
 from types import FunctionType
@@ -53,15 +53,15 @@ class CallSite:
     policy: Policy
     constants: dict[str, Any]  # the arguments that are literals in `data`
     fields: frozenset[str] | None  # the names of all arguments; None if any are accepted
-    id: str = field(default="", compare=False)
-    location: str = field(default="", compare=False)
+    id: str = ""
+    location: str = ""
 
     def accepts(self, method: str, target: str, policy: Policy, arguments: Mapping[str, Any]) -> bool:
         """Return whether the site's step would do exactly what this call asks for."""
         return (
             (method, target, policy) == (self.method, self.target, self.policy)
             and (self.fields is None or self.fields == arguments.keys())
-            and (not self.constants or self.constants.items() <= arguments.items())
+            and all(repr(arguments[name]) == repr(value) for name, value in self.constants.items())
         )
 
 
@@ -78,6 +78,7 @@ class CallSites:
         )
         self.all: Final[list[CallSite]] = []
         self.by_line: Final[dict[tuple[str, int], list[CallSite]]] = {}
+        self._by_content: dict[str, CallSite] = {}
         self._ids = {declared.name}
         self._context_name = next(iter(inspect.signature(function).parameters))
         self.timer: Final = self._add(_site("sleep", "delay", {"duration": UNKNOWN}, {}), self.location)
@@ -106,8 +107,10 @@ class CallSites:
                     self.by_line.setdefault((source.file, line), []).append(site)
 
     def _add(self, site: CallSite, location: str) -> CallSite:
-        if site in self.all:
-            return self.all[self.all.index(site)]
+        # Unlike ==, repr distinguishes True from 1.
+        known = self._by_content.setdefault(repr((site.method, site.target, site.data, site.policy)), site)
+        if known is not site:
+            return known
         named = site.constants.get({"signal": "name", "child": "workflow_id"}.get(site.method, ""))
         base = site.target if site.method in ("call", "undo") else site.method
         site.id = base = named[:100] if isinstance(named, str) and named.isprintable() and named else base

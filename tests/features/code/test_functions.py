@@ -246,3 +246,13 @@ def test_sys_exit_in_a_task_fails_only_its_execution(drive):
     d.begin()
     d.run()
     assert (d.root.error.code, d.root.error.message) == ("function_failed", "shop.py:10: SystemExit: 3")
+
+
+def test_constants_that_python_considers_equal_stay_distinct(drive):
+    d = drive(
+        main_with(
+            'return repr([await ctx.call("set", values={"a": 1}), await ctx.call("set", values={"a": True})])'
+        )
+    )
+    d.begin()
+    assert d.result() == "[{'a': 1}, {'a': True}]"
