@@ -43,7 +43,10 @@ def describe_all() -> Json:
     if declared := workflows.registered():
         from thaiyyal.workflows.definition import definition_of  # It imports this module.
 
-        found["workflows"] = {name: {"definition": definition_of(each)} for name, each in declared.items()}
+        # The analysis runs a function's local imports, which may declare more workflows.
+        found["workflows"] = {
+            name: {"definition": definition_of(each)} for name, each in dict(declared).items()
+        }
     return found
 
 

@@ -23,7 +23,7 @@ from thaiyyal.step_types import UserStepType
 from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
-from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, reachable_sources
+from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
 
 _STEP_TYPES: Final = {
     "sleep": "delay",
@@ -72,7 +72,7 @@ class CallSites:
         function = inspect.unwrap(declared.function)
         assert isinstance(function, FunctionType)
         self.own: Final = OwnFiles(function)
-        self.sources: Final = reachable_sources(function, self.own)
+        self.sources: Final = reachable_sources(declared.function, self.own)
         self.location: Final = (
             f"{self.own.name_of(function.__code__.co_filename)}:{self.sources[0].node.lineno}"
         )
@@ -81,6 +81,11 @@ class CallSites:
         self._by_content: dict[str, CallSite] = {}
         self._ids = {declared.name}
         self._context_name = next(iter(inspect.signature(function).parameters))
+        self._is_decorated = function is not declared.function
+        self._context_names = {self._context_name}
+        bindings = [each for source in self.sources for each in source.bindings()]
+        while found := {name for name, value in bindings if self._is_context(value)} - self._context_names:
+            self._context_names |= found
         self.timer: Final = self._add(_site("sleep", "delay", {"duration": UNKNOWN}, {}), self.location)
         """The site of the event loop's timers, such as those of `asyncio.timeout`."""
         calls = [
@@ -132,21 +137,24 @@ class CallSites:
             assert isinstance(receiver.func, ast.Attribute)
             own = _policy_of(source, receiver)
             return [{**base, **own} for base in self._policies_of(source, receiver.func.value)]
-        name = receiver.id if isinstance(receiver, ast.Name) else getattr(receiver, "attr", "")
+        name = last_name(receiver)
         if source.resolve(receiver) is not UNKNOWN:
             return []
         assigned = [
             _policy_of(source, value) for target, value in _assigned_policies(source) if target == name
         ]
-        is_context = name == self._context_name or name.lower().endswith(("ctx", "context"))
-        is_context |= any(
+        is_context = self._is_context(receiver) or any(
             isinstance(each, ast.arg) and each.arg == name and "WorkflowContext" in ast.dump(each)
             for each in source.walk()
         )
         if not is_context:
             return assigned
         is_own = source is self.sources[0] and isinstance(receiver, ast.Name) and name == self._context_name
-        return [{}, *assigned, *(() if is_own else self._passed_on)]
+        return [{}, *assigned, *(() if is_own and not self._is_decorated else self._passed_on)]
+
+    def _is_context(self, node: ast.expr) -> bool:
+        name = last_name(node)
+        return name in self._context_names or name.lower().endswith(("ctx", "context"))
 
     @staticmethod
     def _policies_passed_on(source: FunctionSource) -> Iterator[Policy]:

@@ -91,7 +91,9 @@ def _check(id: object, function: Callable[..., Any]) -> None:
         raise StepTypeError(f"workflow {id} must be an `async def` function")
     parameters = list(inspect.signature(function).parameters.values())
     if not parameters or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
-        raise StepTypeError(f"workflow {id} needs `ctx` as its first parameter")
+        raise StepTypeError(
+            f"workflow {id} needs `ctx` as its first parameter; a decorator needs functools.wraps"
+        )
     for each in parameters[1:]:
         if each.kind in (each.POSITIONAL_ONLY, each.VAR_POSITIONAL):
             raise StepTypeError(

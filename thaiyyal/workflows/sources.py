@@ -10,10 +10,11 @@ import inspect
 import linecache
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from thaiyyal import step_types
@@ -24,6 +25,7 @@ UNKNOWN: Final[Any] = object()
 """The value of an expression that is known only when the function runs."""
 _THAIYYAL: Final = os.path.join(Path(__file__).parent.parent, "")
 _CONTAINER_ITEMS_MAX: Final = 1000
+_LAYERS_MAX: Final = 20
 
 FunctionNode = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
@@ -47,6 +49,11 @@ class OwnFiles:
         """Return the path of a file within the package or project."""
         return file.removeprefix(self._root)
 
+    def has_module(self, name: str) -> bool:
+        """Return whether a top-level module or package belongs to the user's code."""
+        files = [Path(self._root, f"{name}.py"), *Path(self._root, name).glob("*.py")]
+        return any(str(each) in self and each.exists() for each in files)
+
     def __contains__(self, file: Any) -> bool:
         if not file.startswith(self._root) or file.startswith((_THAIYYAL, "<")):
             return False
@@ -59,7 +66,7 @@ class OwnFiles:
 class FunctionSource:
     """The syntax tree of one function. `is_method` means that it was reached through its class, and may never run."""
 
-    def __init__(self, function: FunctionType, node: FunctionNode, *, is_method: bool) -> None:
+    def __init__(self, function: FunctionType, node: FunctionNode, own: OwnFiles, *, is_method: bool) -> None:
         self.function, self.node, self.is_method = function, node, is_method
         self.file = function.__code__.co_filename
         self._names = vars(builtins) | function.__globals__
@@ -77,6 +84,30 @@ class FunctionSource:
                 self._names.pop((each.asname or each.name).partition(".")[0], None)
             elif each is not node and isinstance(name := getattr(each, "name", ""), str):
                 self._names.pop(name, None)
+        for each in self.walk():
+            if isinstance(each, ast.Import | ast.ImportFrom):
+                self._import(each, own)
+
+    def _import(self, statement: ast.Import | ast.ImportFrom, own: OwnFiles) -> None:
+        """Run a local import of the user's own code, so that its names resolve. If it fails, the function will too."""
+        module = (
+            (statement.module or "") if isinstance(statement, ast.ImportFrom) else statement.names[0].name
+        )
+        with contextlib.suppress(Exception):
+            if getattr(statement, "level", 0) or own.has_module(module.partition(".")[0]):
+                exec(compile(ast.Module([statement], []), self.file, "exec"), self._names)  # noqa: S102
+
+    def bindings(self) -> Iterator[tuple[str, ast.expr]]:
+        """Yield each variable, attribute or parameter that this code gives a value to, with that value."""
+        for each in self.walk():
+            if isinstance(each, ast.Assign) and (name := last_name(each.targets[0])):
+                yield name, each.value
+            elif isinstance(each, ast.Call) and isinstance(
+                callee := self.resolve(each.func), FunctionType | type
+            ):
+                yield from ((keyword.arg, keyword.value) for keyword in each.keywords if keyword.arg)
+                with contextlib.suppress(TypeError, ValueError):  # It has no signature.
+                    yield from zip(inspect.signature(callee).parameters, each.args, strict=False)
 
     def walk(self) -> Iterator[ast.AST]:
         """Yield the nodes of the parameters and the body, including nested functions."""
@@ -109,13 +140,28 @@ class FunctionSource:
             return UNKNOWN
 
 
-def reachable_sources(function: FunctionType, own: OwnFiles) -> list[FunctionSource]:
+def last_name(node: ast.expr) -> str:
+    """Return the name of a variable or an attribute, or "" for any other expression."""
+    return node.id if isinstance(node, ast.Name) else getattr(node, "attr", "")
+
+
+def reachable_sources(decorated: Callable[..., Any], own: OwnFiles) -> list[FunctionSource]:
     """Return the function, and the own functions and methods that it refers to, other than steps and workflows."""
-    seen: set[object] = {function, *(each.function for each in step_types.registered().values())}
-    seen.update(each.function for each in declarations.registered().values())
+    function = inspect.unwrap(decorated)
+    others = [each.function for each in step_types.registered().values()]
+    others += [each.function for each in declarations.registered().values() if each.function is not decorated]
+    seen = {function, *(each for other in others for each in _layers(other))}
     trees: dict[str, dict[int, FunctionNode]] = {}
     found: list[FunctionSource] = []
     pending = [(function, False)]
+
+    def reach(value: object, is_method: bool) -> None:
+        for other, by_class in _functions_in(value):
+            if other not in seen and other.__code__.co_filename in own:
+                seen.add(other)
+                pending.append((other, is_method or by_class))
+
+    reach(decorated, False)
     for current, is_method in pending:
         code = current.__code__
         if code.co_filename not in trees:
@@ -126,13 +172,9 @@ def reachable_sources(function: FunctionType, own: OwnFiles) -> list[FunctionSou
             raise WorkflowInvalid(text, code.co_filename, code.co_firstlineno)
         if node is None:
             continue
-        found.append(source := FunctionSource(current, node, is_method=is_method))
+        found.append(source := FunctionSource(current, node, own, is_method=is_method))
         for each in source.walk():
-            for other, by_class in _functions_in(source.resolve(each)):
-                if other not in seen and (other := inspect.unwrap(other)) not in seen:
-                    seen.add(other)
-                    if isinstance(other, FunctionType) and other.__code__.co_filename in own:
-                        pending.append((other, is_method or by_class))
+            reach(source.resolve(each), is_method)
     return found
 
 
@@ -156,13 +198,21 @@ def _functions_in(value: object) -> Iterator[tuple[FunctionType, bool]]:
     if isinstance(value, dict | list | tuple) and len(value) <= _CONTAINER_ITEMS_MAX:
         members = value.values() if isinstance(value, dict) else value
     for member in members:
-        member = getattr(member, "__func__", member) if inspect.ismethod(member) else member
-        if isinstance(member, FunctionType):
-            yield member, False
-            continue
+        yield from ((each, False) for each in _layers(member))
         for base in (member if isinstance(member, type) else type(member)).__mro__:
             if base.__module__.partition(".")[0] not in sys.stdlib_module_names:
-                for each in vars(base).values():
-                    method = each.__func__ if isinstance(each, staticmethod | classmethod) else each
-                    if isinstance(method, FunctionType):
-                        yield method, True
+                yield from ((each, True) for method in vars(base).values() for each in _layers(method))
+
+
+def _layers(value: Any) -> Iterator[FunctionType]:
+    """Yield a function, and the functions that it decorates. Methods and partial functions are unwrapped."""
+    for _ in range(_LAYERS_MAX):
+        if isinstance(value, MethodType | staticmethod | classmethod):
+            value = value.__func__
+        elif isinstance(value, partial):
+            value = value.func
+        elif isinstance(value, FunctionType):
+            yield value
+            value = getattr(value, "__wrapped__", None)
+        else:
+            return

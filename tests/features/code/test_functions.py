@@ -163,7 +163,7 @@ def test_a_mistake_in_the_source_is_found_at_deployment(load, line, advice):
         ("await ctx.call(write, {1, 2})", "not_storable", "make it a list"),
         ("await ctx.call(write, '\\ud800')", "not_storable", "Unicode"),
         ("await getattr(ctx, 'call')(write, 1)", "call_unknown", "ctx.call("),
-        ("other = ctx; await other.call(write, 1)", "call_unknown", "WorkflowContext"),
+        ("[other] = [ctx]; await other.call(write, 1)", "call_unknown", "WorkflowContext"),
         ("await ctx.sleep('1h')", "function_failed", "timedelta"),
         ("await asyncio.Event().wait()", "deadlock", "never"),
         ("1 / 0", "function_failed", "ZeroDivisionError"),
@@ -256,3 +256,28 @@ def test_constants_that_python_considers_equal_stay_distinct(drive):
     )
     d.begin()
     assert d.result() == "[{'a': 1}, {'a': True}]"
+
+
+def test_calls_are_found_in_decorators_and_local_imports_and_under_other_names(drive):
+    d = drive("""
+        import functools
+        def audited(function):
+            @functools.wraps(function)
+            async def wrapper(ctx):
+                await ctx.call(write, "audit")
+                return await function(ctx.with_policy(priority=1))
+            return wrapper
+        async def imported(c):
+            return await c.call(read, "imported")
+        async def echo(what, ctx):
+            return await ctx.call(read, what)
+        bound = functools.partial(echo, "partial")
+        @workflow
+        @audited
+        async def main(ctx):
+            from shop import imported as helper
+            alias = ctx
+            return [await helper(ctx), await bound(ctx), await alias.call(read, "alias")]
+    """)
+    d.begin()
+    assert (d.result(), d.written) == (["imported", "partial", "alias"], ["audit"])
