@@ -5,6 +5,7 @@ Plain values are converted to the annotated type of each parameter, such as an e
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import dataclasses
 import inspect
@@ -191,7 +192,9 @@ def _converter_for(hint: Any, owner: Any, depth: int, numbers: _Numbers = ()) ->
         return _converter_for(arguments[0], owner, depth, numbers)
     if kind in (typing.Union, types.UnionType):
         others = [each for each in arguments if each is not type(None)]
-        convert = _converter_for(others[0], owner, depth, numbers) if len(others) == 1 else None
+        if len(others) > 1:
+            return _union_converter(others, owner, depth, numbers) if numbers else None
+        convert = _converter_for(others[0], owner, depth, numbers)
         return None if convert is None else lambda value: None if value is None else convert(value)
     if not isinstance(kind, type) or depth > depth_max:
         return None
@@ -199,6 +202,9 @@ def _converter_for(hint: Any, owner: Any, depth: int, numbers: _Numbers = ()) ->
         return partial(_to_model, kind)
     if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind):
         return _record_converter(kind, depth, numbers)
+    if numbers and issubclass(kind, tuple) and (names := getattr(kind, "_fields", None)):
+        record = _record_converter(kind, depth, numbers)
+        return lambda value: record(dict(zip(names, value, strict=True))) if record else kind(*value)
     if kind in (list, Sequence, set, frozenset, tuple, dict, Mapping):
         converters = [
             _converter_for(each, owner, depth + 1, numbers) for each in arguments if each is not ...
@@ -229,7 +235,41 @@ def _record_converter(kind: type, depth: int, numbers: _Numbers) -> Converter | 
         for name, hint in hints.items()
         if (convert := _converter_for(hint, kind, depth + 1, numbers))
     }
-    return (lambda value: kind(**_convert_fields(converters, value))) if converters or is_class else None
+    derived = [each.name for each in dataclasses.fields(kind) if not each.init] if is_class else []
+
+    def to_record(value: Any) -> Any:
+        fields = _convert_fields(converters, value)
+        later = {name: fields.pop(name) for name in derived if name in fields}
+        record = kind(**fields)
+        for name, each in later.items():
+            object.__setattr__(record, name, each)
+        return record
+
+    return to_record if converters or is_class else None
+
+
+def _union_converter(members: list[Any], owner: Any, depth: int, numbers: _Numbers) -> Converter | None:
+    """Return a converter to the one dataclass or model of a union that an object fits. Other values are unchanged."""
+    kinds = [each for each in members if dataclasses.is_dataclass(each) or hasattr(each, "model_validate")]
+    converters = [convert for each in kinds if (convert := _converter_for(each, owner, depth, numbers))]
+    has_mapping = any(
+        (typing.get_origin(each) or each) in (dict, Mapping, Any) or typing.is_typeddict(each)
+        for each in members
+    )
+
+    def to_member(value: Any) -> Any:
+        if type(value) is not dict:
+            return value
+        found = []
+        for convert in converters:
+            with contextlib.suppress(TypeError, ValueError, StepFailed):
+                found.append(convert(value))
+        if len(found) != 1:
+            names = " | ".join(each.__name__ for each in kinds)
+            raise ValueError(f"its fields must fit exactly one class of {names}, but fit {len(found)}")
+        return found[0]
+
+    return to_member if converters and not has_mapping else None
 
 
 def _collection_converter(

@@ -281,3 +281,33 @@ def test_calls_are_found_in_decorators_and_local_imports_and_under_other_names(d
     """)
     d.begin()
     assert (d.result(), d.written) == (["imported", "partial", "alias"], ["audit"])
+
+
+def test_unions_named_tuples_and_derived_fields_keep_their_types(drive):
+    d = drive("""
+        import dataclasses, typing
+        class Point(typing.NamedTuple):
+            x: float
+        @dataclasses.dataclass
+        class Paid:
+            at: Point
+            fee: int = dataclasses.field(init=False, default=0)
+        @dataclasses.dataclass
+        class Declined:
+            reason: str
+        class Blocked(Declined): pass
+        @step_type(effect="pure")
+        def pay() -> list[Paid | Declined | None]:
+            paid = Paid(Point(1.0))
+            paid.fee = 2
+            return [paid, Declined("no"), None]
+        @workflow
+        async def main(ctx):
+            try:
+                await ctx.signal("ambiguous", Declined | Blocked)
+            except StepFailed as error:
+                return [error.code, repr(await ctx.call(pay))]
+    """)
+    d.begin()
+    d.signal("ambiguous", {"reason": "no"})
+    assert d.result() == ["invalid_data", "[Paid(at=Point(x=1.0), fee=2), Declined(reason='no'), None]"]
