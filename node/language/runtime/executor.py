@@ -516,14 +516,12 @@ class _SegmentRun:
         suspend = handover.suspend
         assert suspend is not None
         if suspend.kind == TURN:
-            return SegmentResult(
-                {},
-                (),
-                None,
-                {},
-                spawn=spawn_of_turn(handover.step.index, suspend.data),
-                problems=self.problems,
-            )
+            step = handover.step
+            try:
+                spawn = spawn_of_turn(step.index, suspend.data, (each.step for each in self.plan.steps))
+            except StepFailed as failed:
+                return self.finished(StepError(failed.code, str(failed), step.id, retryable=False))
+            return SegmentResult({}, (), None, {}, spawn=spawn, problems=self.problems)
         if suspend.kind == "spawn":
             spawn = self._spawn(handover.step, suspend.data)
             return SegmentResult({}, (), self.task.state, {}, None, None, spawn, problems=self.problems)

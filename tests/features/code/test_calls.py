@@ -5,7 +5,9 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.revival import why_writes_would_repeat
+from tests.support.rigs.code_rig import CodeDriver
 from tests.support.rigs.saga_rig import ROOT
+from thaiyyal.workflows.call_sites import call_sites_of
 
 
 def refusal_of_retry(d):
@@ -339,20 +341,23 @@ def test_a_limit_may_be_lowered_below_the_length_of_a_history(drive):
                 await ctx.call(write, 1)
     """)
     d.begin()
-    d.do(*["write", "main"] * 5)
+    for _ in range(5):
+        d.do("write")
+        d.run(until=["write"])
     d.state.limits = msgspec.structs.replace(d.state.limits, journal_max=24)
     d.run()
     assert d.root.error.code == "history_too_long"
 
 
 @pytest.mark.parametrize("moment", ["during the turn", "after the turn"])
-def test_a_cancellation_prevents_a_restart_that_has_not_happened_yet(drive, moment):
-    d = drive("""
+def test_a_cancellation_prevents_a_restart_that_has_not_happened_yet(load, moment):
+    load("""
         @workflow
         async def main(ctx):
             ctx.undo(write, await ctx.call(read, "undone"))
             ctx.restart()
     """)
+    d = CodeDriver()
     d.begin()
     d.do("read")
     turn = d.dispatch("main")
@@ -364,3 +369,39 @@ def test_a_cancellation_prevents_a_restart_that_has_not_happened_yet(drive, mome
     assert len(d.executions) == 1
     d.run()
     assert (d.root.status, d.written) == ("cancelled", ["undone"])
+
+
+@pytest.mark.parametrize("values", ["SETTINGS", '{"sum": "{{ 1 + 1 }}", "text": text, "settings": SETTINGS}'])
+def test_a_constant_that_differs_from_the_deployed_one_pauses_the_execution(drive, values):
+    d = drive(f"""
+        SETTINGS = {{"host": "staging"}}
+        @workflow
+        async def main(ctx, text: str = ""):
+            return await ctx.call("set", values={values})
+    """)
+    d.module.SETTINGS["host"] = "production"
+    call_sites_of.cache_clear()  # Another host imports the module, for example with other environment variables.
+    d.begin()
+    (letter,) = d.state.deadletters.letters.values()
+    assert (letter.error.code, letter.error.message.partition(": ")[0]) == ("nondeterministic", "shop.py:10")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"calls": [["read"]]},
+        {"calls": [["read", {}, 5, 0]]},
+        {"calls": [["unknown", {}, "", 0]]},
+        {"cancelled": [[7, 0]]},
+        {"received": 2**70},
+        {"outcome": 1},
+    ],
+)
+def test_a_malformed_turn_fails_only_its_execution(load, fields):
+    load("@workflow\nasync def main(ctx): await ctx.call(read, 1)")
+    d = CodeDriver()
+    handle = d.turns.handle
+    d.turns.handle = lambda *arguments: handle(*arguments) | fields
+    d.begin()
+    d.turns.discard_idle(0)
+    assert (d.root.status, d.root.error.code) == ("failed", "result_invalid")

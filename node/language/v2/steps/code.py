@@ -6,8 +6,10 @@ node/coordinator/run/calls/.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, Any, Final
+
+import msgspec
 
 from node.language import codec
 from node.language.messages import Spawn, Turn
@@ -20,6 +22,17 @@ FUNCTION_PREFIX: Final = "code:"
 """The prefix of the step type that stands for a workflow function of a package. No declared name has a colon."""
 NONDETERMINISTIC: Final = "nondeterministic"
 TURN: Final = "turn"
+_Count = Annotated[int, msgspec.Meta(ge=-1, le=2**31)]
+
+
+class _Response(msgspec.Struct):
+    session: str
+    received: _Count
+    first_call: _Count
+    calls: list[tuple[str, dict[str, Any], str, _Count]]
+    cancelled: list[tuple[_Count, _Count]]
+    outcome: str = ""
+    failed_at: _Count = 0
 
 
 def is_code_step(step: Step, level: int = 2) -> bool:
@@ -59,17 +72,37 @@ def turn_request(execution_id: str, inputs: Mapping[str, Value], turn_input: Val
     return request
 
 
-def spawn_of_turn(step: int, response: Mapping[str, Any]) -> Spawn:
-    """Convert the response to a turn. Each new call becomes a loop item, and the session becomes `carry`."""
+def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step]) -> Spawn:
+    """Convert the response to a turn. Each new call becomes a loop item, and the session becomes `carry`.
+
+    `steps` are those of the workflow. Raises `StepFailed` if the response is malformed or does not match them.
+    """
     if response.get("session") is None:
         return Spawn(step, [], 0, 0, turn=Turn())
-    calls, first = response["calls"], float(response["first_call"])
-    turn = Turn(
-        [(name, location, int(after)) for name, _, location, after in calls],
-        [(int(number), int(after)) for number, after in response["cancelled"]],
-        int(response["received"]),
-        response.get("outcome", ""),
-        int(response.get("failed_at", 0)),
-    )
-    items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(calls)]
-    return Spawn(step, items, 0, 0, codec.encode(response["session"]), is_bare=True, turn=turn)
+    try:
+        found = msgspec.convert(response, _Response, strict=False)
+        first, session = float(found.first_call), codec.encode(found.session)
+        items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(found.calls)]
+    except (msgspec.ValidationError, codec.CodecError) as error:
+        raise StepFailed(
+            f"the response of the function is invalid: {error}", code="result_invalid", retryable=False
+        ) from None
+    data = {each.id: each.raw or {} for each in steps if each.type != "task"}
+    for name, arguments, location, _ in found.calls:
+        for field, deployed in data.get(name, {}).items():
+            if field in arguments and not _agrees(deployed, arguments[field]):
+                text = (
+                    f"{location}: the argument {field} of {name} has changed since the workflow was deployed; "
+                    "if a module-level value can change, assign it to a local variable and pass that"
+                )
+                raise StepFailed(text, code=NONDETERMINISTIC, retryable=False)
+    calls = [(name, location, after) for name, _, location, after in found.calls]
+    turn = Turn(calls, found.cancelled, found.received, found.outcome, found.failed_at)
+    return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
+
+
+def _agrees(deployed: Any, given: Any) -> bool:
+    """Return whether the data of a step reads an argument, or has the same constant as the function."""
+    if isinstance(deployed, dict) and isinstance(given, dict):
+        return deployed.keys() == given.keys() and all(_agrees(deployed[key], given[key]) for key in given)
+    return bool(deployed == given) or (isinstance(deployed, str) and deployed.startswith("{{ item["))
