@@ -28,7 +28,12 @@ from cli.common.read_options import why_option
 from cli.debugging.bundle_files import identity_option, is_bundle_path, open_bundle
 from cli.debugging.time_travel import paused_steps
 from cli.debugging.time_travel.data_source import TimeTravelSource, guard_malformed_bundle, query_source
-from cli.debugging.time_travel.formatting import state_lines, step_lines
+from cli.debugging.time_travel.formatting import (
+    is_code_workflow,
+    stack_lines,
+    state_lines,
+    step_lines,
+)
 from cli.debugging.time_travel.navigation import DebuggerPosition
 from cli.debugging.time_travel.repl import DebugRepl, echo_lines, report_failure, screen_width
 from cli.debugging.time_travel.stepper import Stepper
@@ -166,8 +171,13 @@ def _debug(
             echo_lines(state_lines(moment, screen_width()))
             if moment.step_values is not None:
                 echo_lines(step_lines(moment.step_values, screen_width()))
+        if bundle is None and is_code_workflow(moment):
+            stack = call_node(addresses, lambda client: client.stack(moment.execution.id, moment.at))
+            echo_lines(stack_lines(stack, screen_width()) if stack.tasks else ())
     elif is_interactive:
         note("`help` lists the commands; any other line is an expression")
+        if bundle is None and is_code_workflow(moment):
+            note("`locals` shows the current line and the local variables of the function")
         if is_paused:
             note(paused_steps.CHOICES)
         DebugRepl(addresses, stepper, as_json=False, bundle=bundle).run_interactive()

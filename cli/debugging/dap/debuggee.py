@@ -14,11 +14,12 @@ import os
 import socket
 import sys
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgspec
 from msgspec import Struct
@@ -29,16 +30,21 @@ from cli.debugging.dap.stops import stops_of
 from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.replay.attempt import ReplayAttempt
+from node.features.debugging.replay.local_code import local_function, with_local_package
 from node.features.debugging.replay.requests import replay_services
 from node.language import codec
 from node.language.errors import StepFailed
 from node.language.loading.loader import load
-from node.language.plan import compile_plan
+from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import Settings, StepType
+from node.language.v2.steps.code import FUNCTION_PREFIX, turn_request
 from node.language.versions.fingerprint import parse_definition_json
-from node.worker.python_steps.user_steps import current_attempt
-from thaiyyal.step_types import registered
+from node.worker.python_steps.user_steps import current_attempt, to_plain
+from thaiyyal import workflows
+from thaiyyal.step_types import UserStepType, registered
+from thaiyyal.workflows import inspection
+from thaiyyal.workflows.call_sites import call_sites_of
 
 connect_s_max: Final = 60.0
 """How long the editor has to start the function's debug session."""
@@ -82,6 +88,8 @@ def run(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
         )
     except StepFailed as error:
         outcome = DebuggeeResult(problem=f"has failed: {error.text}")
+    except _FunctionReplayed as replayed:
+        outcome = DebuggeeResult(problem=str(replayed))
     except _NoEditor:
         outcome = DebuggeeResult(
             problem=f"did not run: the editor did not start a session for it within {connect_s_max:.0f} s"
@@ -93,6 +101,10 @@ class _NoEditor(Exception):
     pass
 
 
+class _FunctionReplayed(Exception):
+    """Reports the end of a workflow function's session. Its result never replaces that of the replay."""
+
+
 class _Attempt(ReplayAttempt):
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Write a log line to the editor's console, like printed output."""
@@ -100,12 +112,12 @@ class _Attempt(ReplayAttempt):
 
 
 def _entry(name: str) -> FunctionEntryPoint:
-    declared = registered().get(name)
+    declared = registered().get(name) or workflows.registered().get(name.removeprefix(FUNCTION_PREFIX))
     if declared is None:
         return FunctionEntryPoint(
             problem=f"no module defines its type {name}: add one to `load` in the configuration"
         )
-    if declared.effect != "pure":
+    if isinstance(declared, UserStepType) and declared.effect != "pure":
         return FunctionEntryPoint(
             problem=f"it is declared `{declared.effect}`, and a replay calls only pure functions"
         )
@@ -131,6 +143,8 @@ def _call_function(call: DebuggeeCall, step_types: Mapping[str, StepType]) -> An
     navigator = StopNavigator(stops_of(reader, call.bundle.id))
     stop = navigator.stops[call.stop]
     inspector, payload = StopInspector(reader, navigator, call.overlay, stop), stop.definition.payload
+    if stop.is_function:
+        _replay_function(inspector, reader.plan(payload), call.listener)
     settings = Settings(**call.bundle.language.settings)
     known = {
         **placeholder_step_types(parse_definition_json(payload)),
@@ -138,7 +152,8 @@ def _call_function(call: DebuggeeCall, step_types: Mapping[str, StepType]) -> An
         **step_types,
     }
     packages = {package.pin: package for package in call.bundle.language.packages}
-    plan = compile_plan(load(payload, registry=known, for_others=True, packages=packages), settings)
+    local = with_local_package(packages, reader.plan(payload))
+    plan = compile_plan(load(payload, registry=known, for_others=True, packages=local), settings)
     step = next(each for each in plan.steps if each.id == stop.step)
     assert step.step_type is not None
     assert stop.position.run is not None
@@ -153,6 +168,24 @@ def _call_function(call: DebuggeeCall, step_types: Mapping[str, StepType]) -> An
         return asyncio.run(value) if step.step_type.is_async else value
     finally:
         import_module("debugpy").trace_this_thread(False)
+
+
+def _replay_function(inspector: StopInspector, plan: Plan, listener: int) -> NoReturn:
+    """Run a workflow function through its whole history. In another thread, it may pause for any time."""
+    record, declared = inspector.timeline.record, local_function(plan)
+    assert record.calls is not None
+    assert declared is not None
+    history = codec.decode(msgspec.structs.replace(record.calls, session=None).turn_input())
+    request = turn_request(record.id, inspector.initial_state(inspector.timeline.last).inputs, history)
+    call_sites_of(declared)  # The analysis evaluates parts of the source, which would hit breakpoints.
+    _wait_for_editor(listener)
+    with ThreadPoolExecutor(1) as thread:
+        found = thread.submit(inspection.replay, declared, to_plain(request), shows_tasks=False).result()
+    raise _FunctionReplayed(
+        f"differs from the replay: {found['error'][1]}"
+        if found["error"]
+        else "has received its whole history"
+    )
 
 
 def _wait_for_editor(descriptor: int) -> None:

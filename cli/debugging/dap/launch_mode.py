@@ -343,7 +343,8 @@ class LaunchMode:
     async def _step_in(self, request: DapRequest) -> None:
         await self._end_function()
         stop = self._inspection.stop_of(request.arguments(a.ThreadArguments).thread_id)
-        if stop.kind != "before" or stop.after > stop.index + 1:
+        enters_function = stop.is_function and bool(self._config.load)
+        if stop.kind != "before" or (stop.after > stop.index + 1 and not enters_function):
             await self._step(request, StopNavigator.into)
             return
         request.succeed()
@@ -364,7 +365,8 @@ class LaunchMode:
                     stop = await self._take_result(stop, outcome.value)
         except Exception as error:
             self._editor.write_console(f"cannot step into {step}: {describe_error(error)}", "important")
-        await self._run_to(stop, self._inspection.replay.navigator.over(stop))
+        move = StopNavigator.into if stop.is_function else StopNavigator.over
+        await self._run_to(stop, move(self._inspection.replay.navigator, stop))
 
     async def _take_result(self, stop: DebugStop, value: bytes) -> DebugStop:
         """Adopt the result that the function returned under the debugger, where the user may have changed a variable.

@@ -32,7 +32,9 @@ def function_of(replay: DebuggedReplay, stop: DebugStop) -> str | None:
     plan, step = inspector.plan(stop.position), inspector.step(stop.position)
     if plan is None or step is None or stop.kind != "before":
         return None
-    if plan.definition.package_of(step.step):
+    if stop.is_function and (replay.verdict is None or replay.reader.bundle.masked):
+        raise DapRequestError("the function cannot run, because some values are not the real ones")
+    if plan.definition.package_of(step.step) and plan.code_step is None:
         raise DapRequestError("it belongs to an integration, which runs only on a node")
     return python_name(step.step, plan.level) or None
 

@@ -66,6 +66,12 @@ class DebugStop:
     def key(self) -> StopKey:
         return self.execution, self.step, self.position.path, self.kind, self.nth
 
+    @property
+    def is_function(self) -> bool:
+        """Whether the step is the function of a code workflow."""
+        plan = self.definition.plan
+        return plan.code_step is not None and plan.step_ids[plan.code_step] == self.step
+
     def frames(self) -> list[DebugStop]:
         """Return this stop and its enclosing stops, innermost first."""
         found = [self]
@@ -124,8 +130,10 @@ class _ExecutionStops:
         has_started = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
         program, at = self._definition(run.turn).program, run.task.segment
         # Otherwise it is only resuming from a wait. A race receives its winner in the same way.
-        if has_started and (
-            run.task.resume is None or at in program.races or program.segments[at].steps[0] != number
+        is_first_turn = at == program.function_segment and not self._attempts[None, position.step or ""]
+        if is_first_turn or (
+            has_started
+            and (run.task.resume is None or at in program.races or program.segments[at].steps[0] != number)
         ):
             self._add("before", position, (run.turn, number))
         if has_failed and result.error is not None:

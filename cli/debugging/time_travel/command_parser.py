@@ -22,6 +22,7 @@ HELP: Final = {
     "first": ("first EXPR", "go to the first event after which this is true"),
     "origin": ("origin EXPR", "show where this value came from"),
     "show": ("show [STEP[2]]", "show the state, or one step's input and result"),
+    "locals": ("locals", "show the lines and variables of a workflow function"),
     "print": ("print EXPR", "print the whole value; also for names like `next`"),
     "fork": ("fork [OPTIONS]", "fork from this event; see `executions fork --help`"),
     "continue": ("continue [STEP[2]]", "resume paused steps; --input VALUE sets the input"),
@@ -111,7 +112,7 @@ DebugCommand = (
     | ExpressionCommand
     | ForkCommand
     | ResumeCommand
-    | Literal["out", "help", "quit"]
+    | Literal["out", "locals", "help", "quit"]
 )
 
 
@@ -144,7 +145,7 @@ def parse_command(line: str) -> DebugCommand:
             return _parse_resume(ResumeCommand(verb, None), rest)
         case "help":
             return ForkCommand(("--help",)) if rest == "fork" else "help"
-        case "out" | "quit" as bare if not rest:
+        case "out" | "locals" | "quit" as bare if not rest:
             return bare
         case known if known in HELP:
             raise _usage_error(known, line)

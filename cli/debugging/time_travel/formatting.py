@@ -14,7 +14,13 @@ from rich.cells import cell_len, set_cell_size
 
 from cli.debugging.time_travel.command_parser import HELP, field_of
 from cli.ui.output import SYMBOLS, abbreviate_list, event_detail_text, json_text, value_text
-from thaiyyal.api.debugging.time_travel import ExecutionSnapshot, StepValues, ValueChange, ValueLineage
+from thaiyyal.api.debugging.time_travel import (
+    ExecutionSnapshot,
+    FunctionStack,
+    StepValues,
+    ValueChange,
+    ValueLineage,
+)
 from thaiyyal.client import ApiError, Execution, NotRecorded, Step
 
 _EVENT_COLUMNS: Final = 36  # width of the event and step, so that changes line up
@@ -121,6 +127,25 @@ def state_lines(state: ExecutionSnapshot, width: int | None) -> list[str]:
         *_labelled(rows, width),
         *_step_lines(state, width),
     ]
+
+
+def is_code_workflow(state: ExecutionSnapshot) -> bool:
+    """Return whether the execution runs a workflow function."""
+    return [step.type for step in state.execution.steps or () if not step.path] == ["code"]
+
+
+def stack_lines(stack: FunctionStack, width: int | None) -> list[str]:
+    """Format each task of a workflow function: its frames, outermost first, with their variables."""
+    lines = []
+    for number, task in enumerate(stack.tasks):
+        rows = []
+        for frame in task.frames:
+            label = f"task {number}" if number else stack.outcome or "function"
+            rows.append((label, f"{frame.file}:{frame.line} in {frame.function}: {frame.source}"))
+            values = frame.locals if isinstance(frame.locals, dict) else {"variables": frame.locals}
+            rows += [(label, f"  {text}") for _, text in _pairs("", values, width)]
+        lines += _labelled(rows, width)
+    return lines or ["the function has not started"]
 
 
 def step_lines(values: StepValues, width: int | None) -> list[str]:

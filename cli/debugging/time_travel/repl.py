@@ -191,6 +191,9 @@ class DebugRepl:
             )
         elif debug_command == "out":
             reply = query_source(self._addresses, self._bundle, stepper.out)
+        elif debug_command == "locals":
+            self._require_cluster("locals")
+            reply = call_node(self._addresses, stepper.locals)
         elif isinstance(debug_command, str):
             reply = DebugReply(formatting.help_lines(), {"help": formatting.help_lines()})
         else:

@@ -22,7 +22,7 @@ from cli.debugging.time_travel.command_parser import (
 from cli.debugging.time_travel.data_source import TimeTravelSource
 from cli.debugging.time_travel.navigation import DebuggerPosition
 from thaiyyal.api.debugging.time_travel import EvaluationScope, ExecutionSnapshot
-from thaiyyal.client import Event
+from thaiyyal.client import Client, Event
 
 
 class DebugReply(NamedTuple):
@@ -98,6 +98,10 @@ class Stepper:
             return await self._set_position(source, self._return_stack[-1], self._return_stack[:-1])
         if self.state.path:
             events = await self._events(source)
+            if formatting.is_code_workflow(self.state):  # The calls of a function are not in a loop.
+                return await self._set_position(
+                    source, DebuggerPosition(self.position.execution, self.state.at, ()), []
+                )
             round = navigation.enclosing_loop(events, self.state.path, self.state.at)
             if (end := navigation.end_of_loop(events, round)) is not None:
                 return await self._set_position(
@@ -113,6 +117,13 @@ class Stepper:
         return await self._set_position(
             source, DebuggerPosition(parent, None if starter is None else starter.seq), []
         )
+
+    async def locals(self, client: Client) -> DebugReply:
+        """Return the stacks of a workflow function at this event."""
+        stack = await client.stack(self.position.execution, self.state.at)
+        if stack.problem:
+            raise DebugCommandError(f"no local variables can be shown: {stack.problem}")
+        return DebugReply(formatting.stack_lines(stack, self.width), stack.raw)
 
     async def _move(self, source: TimeTravelSource, by: int) -> DebugReply:
         here, at = self.position, self.state.at
@@ -177,7 +188,7 @@ class Stepper:
         if navigation.is_loop(events, step):
             return await self._into_round(source, events, StepTarget(step.step, (*step.path, 0)))
         own = navigation.events_of(events, step)
-        if step.path and own:
+        if step.path and own and not formatting.is_code_workflow(self.state):
             round = navigation.enclosing_loop(events, step.path, own[0].seq)
             if round != self.position.within:
                 inside = DebuggerPosition(

@@ -6,6 +6,7 @@ from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classification_rig import options
 from tests.waiting import eventually
+from thaiyyal import ApiError
 from thaiyyal.client import SyncClient
 
 SHOP = """\
@@ -113,3 +114,43 @@ def test_local_variables_are_masked_audited_and_erased(node, client):
         lambda: (found := client.stack(id)).problem and found, what="the erasure", timeout_s=30
     )
     assert (erased.tasks, "erased" in erased.raw["masked"][0]) == ((), True)
+
+
+def test_the_state_and_the_lineage_of_a_call_have_its_arguments(client, order):
+    assert all(client.at(order, each.seq).exact_until is None for each in client.history(order))
+    [charged] = completed(client, order, "charge")
+    assert client.at(order, charged, step="charge").step_values.inputs == {"item": {"amount": 17.5}}
+    assert client.evaluate(order, "item.amount > 10", first=True).path == (2,)
+    lines = client.lineage(order, "node.charge", at=charged).walk()
+    assert [(each.kind, each.value) for each in lines] == [
+        ("python", "receipt-17.5"),
+        ("python", {"amount": 17.5}),
+    ]
+    assert client.lineage(order, "node.order").sources == ()
+
+
+def test_the_terminal_debugger_shows_local_variables(node, client, order):
+    done = node.cli("debug", "inspect", order, stdin="goto price[0]\nlocals\nout\n")
+    assert (done.returncode, "shop.py:16 in order" in done.stdout, "total = 7.5" in done.stdout) == (
+        0,
+        True,
+        True,
+    )
+    assert 'receipt = "receipt-17.5"' in node.cli("debug", "inspect", order, "--at", "last").stdout
+
+
+def test_a_graph_has_no_local_variables(node, client):
+    id = client.run({"language": 2, "nodes": [{"id": "a", "type": "set", "data": {"values": {}}}]}).id
+    assert client.stack(id).tasks == ()
+    assert "not a code workflow" in node.cli("debug", "inspect", id, stdin="locals\n").stderr
+
+
+def test_a_breakpoint_pauses_a_call_and_not_the_function(client):
+    with pytest.raises(ApiError, match="charge"):
+        client.breakpoints.add("order", "order")
+    point = client.breakpoints.add("order", "price", when='item.item == "rice"')
+    id = client.start(workflow_id="order", inputs={"items": ["tea", "rice"]}).id
+    eventually(lambda: client.breakpoints.get(point.id).held, what="the pause", timeout_s=30)
+    assert frame_at(client, id).locals["item"] == "rice"
+    client.breakpoints.remove(point.id)
+    assert client.wait(id).final_output == "receipt-17.5"

@@ -80,7 +80,11 @@ def run_cli(
     The environment and the standard streams of the process are replaced meanwhile, so calls must not overlap.
     """
     environment = {"COLUMNS": "160", **(node.environment if node else {}), **(env or {})}
-    buffers = {"stdin": io.BytesIO(stdin.encode()), "stdout": io.BytesIO(), "stderr": io.BytesIO()}
+    buffers = {
+        "stdin": io.BufferedReader(io.BytesIO(stdin.encode())),
+        "stdout": io.BytesIO(),
+        "stderr": io.BytesIO(),
+    }
     streams = {name: io.TextIOWrapper(each, "utf-8", write_through=True) for name, each in buffers.items()}
     status = 0
     with _environment(environment), patch.multiple(sys, **streams):

@@ -53,6 +53,9 @@ def pausable_steps(program: Program, attempt: Attempt) -> tuple[int, ...]:
     """Return the steps before which the attempt can still be paused. A step that resumes from a wait has started."""
     steps = program.segments[attempt.segment].steps
     first = int(attempt.resume is not None and attempt.segment not in program.races)
+    first = first or int(
+        attempt.segment == program.function_segment
+    )  # Only the calls of a function can pause.
     if attempt.stop is not None:
         ids = [program.plan.step_ids[step] for step in steps]
         if attempt.stop.step in ids:

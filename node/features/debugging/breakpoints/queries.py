@@ -149,7 +149,15 @@ class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
         workflow = leader.state.workflows.get(key_of(self.tenant, self.workflow_id))
         if workflow is None:
             raise NotFound(f"no workflow {self.workflow_id[:100]!r} is registered")
-        versions = [leader.state.definitions[each.plan].plan.step_ids for each in workflow.versions]
+        plans = [leader.state.definitions[each.plan].plan for each in workflow.versions]
+        versions = [plan.step_ids for plan in plans]
+        if any(
+            plan.code_step is not None and plan.step_ids[plan.code_step] == self.step for plan in plans[-1:]
+        ):
+            calls = ", ".join([id for id in versions[-1] if id != self.step][:10])
+            raise _invalid_field(
+                "step", f"{self.step} is the workflow function: pause one of its calls ({calls})"
+            )
         steps = {step for ids in versions if self.step in ids for step in ids}
         if not steps:
             text = f"workflow {self.workflow_id} has no step {self.step[:100]!r}"

@@ -217,7 +217,8 @@ class _MoveObserver:
         self.spawned: Spawn | None = None
 
     def segment_opening(self, program: Program, scope: Scope, segment: int) -> None:
-        if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
+        is_first = scope.body == program.call_body or segment == program.roots[scope.body][0]
+        if scope.body and is_first and scope is not self.reopened:
             outputs = dict(scope.outputs) if scope.body in program.handlers else None
             self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, outputs))
 

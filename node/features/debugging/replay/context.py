@@ -19,12 +19,14 @@ from node.features.debugging.replay.definitions import (
     anchor_of,
 )
 from node.features.debugging.replay.findings import Position, ReplayFindings
+from node.features.debugging.replay.local_code import local_function
 from node.features.debugging.replay.overrides import OverrideTracker
 from node.features.debugging.replay.recording_index import Path, RecordingIndex, StepInRound
 from node.features.debugging.replay.requests import ReplaySignedLinks
 from node.features.debugging.replay.value_diff import SAME, ValueDiff
 from node.features.debugging.replay.verdicts import DifferenceKind, ReplayDifference
 from node.language.steps.base import StepType
+from thaiyyal.workflows.turns import TurnHandler
 
 tasks_beyond_max: Final = 20_000
 """The extra tasks that a replay and its children may run, beyond twice their recorded turns."""
@@ -44,6 +46,11 @@ class ReplaySession:
     findings: ReplayFindings = field(default_factory=ReplayFindings)
     tasks_allowed: int = 0
     bytes_allowed: int = 0
+
+    @property
+    def is_redacted(self) -> bool:
+        """Whether some values are placeholders or masks, on which a workflow function cannot run."""
+        return self.has_placeholders or bool(self.decryptor.masks)
 
     def spend(self, size: int) -> None:
         """Count one task with results of `size` bytes. Raises `NotReplayed` if a limit is exceeded."""
@@ -90,6 +97,9 @@ class ReplayContext:
         self.numbers = definition.numbers
         self.changed_signal_waits: set[StepInRound] = set()
         """The steps that wait for a different signal than they originally did."""
+        self.function = None if session.is_redacted else local_function(definition.plan)
+        """The local code of a code workflow. `turns` holds it while it is suspended."""
+        self.turns = TurnHandler()
         self._parent_position = parent_position
 
     @cached_property

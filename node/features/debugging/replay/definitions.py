@@ -15,6 +15,7 @@ from node.coordinator.interface.definitions import CompiledDefinition
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.tables import encode
 from node.features.debugging.recordings.process.messages import LanguageEnvironment
+from node.features.debugging.replay.local_code import with_local_package
 from node.features.debugging.replay.renames import match_steps
 from node.features.debugging.replay.requests import has_external_effect
 from node.features.debugging.replay.requests.services import PERMISSIVE_SETTINGS
@@ -205,7 +206,12 @@ class ReplayDefinition:
     @cached_property
     def steps_without_code(self) -> frozenset[int]:
         """The pure steps whose code is not available."""
-        steps = [at for at, name in enumerate(self.python) if name and name not in self.functions]
+        packaged = {step.index for step in self.plan.steps if self.plan.definition.package_of(step.step)}
+        steps = [
+            at
+            for at, name in enumerate(self.python)
+            if name and (name not in self.functions or at in packaged)
+        ]
         return frozenset(steps) - self.effect_steps
 
     def pairing(self, old: Plan, program: Program) -> DefinitionPairing:
@@ -265,6 +271,7 @@ def _compile(
     try:
         if not packages.keys() >= set(pins_in(old.definition.canonical)):
             packages = {**placeholder_packages_for(old.definition.canonical, control), **packages}
+        packages = with_local_package(packages, old)
         registry = {**LEVEL1, **node_types, **recorded_types, **step_types}
         return compile_plan(load(payload, registry=registry, for_others=True, packages=packages), settings)
     except LoadError as error:

@@ -45,6 +45,7 @@ from node.features.debugging.replay import external_events, startup
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.continuation import continue_past_recording
 from node.features.debugging.replay.findings import LATER, Position
+from node.features.debugging.replay.function_turns import match_turn, run_turn
 from node.features.debugging.replay.missed_steps import report_different_end, report_missed_steps
 from node.features.debugging.replay.outcomes import run_synchronously
 from node.features.debugging.replay.recording_index import Path, RecordedAttempt, StepInRound, TableResponses
@@ -132,7 +133,10 @@ class ReplayDriver:
         for scope in list(scopes_of(self.x)) if self._start is not None else ():
             for segment, attempt in scope.attempts.items():
                 self._note_wait(context.place_of(segment, scope.path), attempt.name or "")
-        run_synchronously(self._engine.follow())
+        try:
+            run_synchronously(self._engine.follow())
+        finally:
+            context.turns.discard_idle(0)
         report_missed_steps(context, self.ended_branches, self._rounds, self._signals_read)
         if not self.ended_branches:
             report_different_end(context, self.x, is_explained=len(findings) > findings_before)
@@ -147,8 +151,12 @@ class ReplayDriver:
     monotonic = wall
 
     async def _run_task(self, task: Task) -> SegmentResult:
-        self._last_replayed = replay_task(self.context, task)
+        self._last_replayed = self._replay(task)
         return self._last_replayed.result
+
+    def _replay(self, task: Task) -> ReplayedTask:
+        is_turn = task.segment == self.context.definition.program.function_segment
+        return (match_turn if is_turn else replay_task)(self.context, task)
 
     def answer(self, about: m.LookupKind, segment: int, path: Path) -> Any:
         """Return a shared table's recorded response, or a default (see `SharedTables`)."""
@@ -391,13 +399,16 @@ class ReplayDriver:
         else:
             node, held_us = getattr(move, "node", None), getattr(move, "held_us", 0)
             heartbeat = context.session.decryptor.value(getattr(move, "heartbeat", None))
+            if key[1] == context.definition.program.function_segment and not replayed.is_interrupted:
+                assert self.x.calls is not None
+                replayed.result = run_turn(context, replayed, self.x.calls)
             self.apply_command(c.Completed(*key, replayed.result, heartbeat, node, held_us))
             if replayed.result.wait is not None:
                 self._note_wait(context.place_of(key[1], key[2]), replayed.result.wait.name or "")
 
     def run_again(self, replayed: ReplayedTask) -> None:
         """Run a task that originally did not start or finish, but now would."""
-        self._last_replayed = replay_task(self.context, replayed.task)
+        self._last_replayed = self._replay(replayed.task)
         self.take(replayed.task, self._last_replayed.result)
 
     def _note_wait(self, place: StepInRound, name: str) -> None:

@@ -22,13 +22,15 @@ from node.features.debugging.replay.definitions import (
 )
 from node.features.debugging.replay.driver import ReplayDriver, ReplayEnd
 from node.features.debugging.replay.findings import Position
+from node.features.debugging.replay.local_code import local_definition, local_function
 from node.features.debugging.replay.recording_index import RecordingIndex
 from node.features.debugging.replay.replay_recording import build_replay_recording
 from node.features.debugging.replay.startup import find_start_turn
 from node.features.debugging.replay.tasks import size_of
-from node.features.debugging.replay.verdicts import ReplayVerdict, VerdictOutcome
+from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict, VerdictOutcome
 from node.language.mocks.provided_results import GIVEN
 from node.language.steps.base import StepType
+from thaiyyal import StepTypeError
 
 depth_max: Final = 32
 """The maximum nesting depth of child executions."""
@@ -81,6 +83,8 @@ def replay(
         outcome, why = findings.outcome(), "; ".join(findings.remarks)
     except NotReplayed as error:
         outcome, why = "not_recorded" if isinstance(error, _NotRecorded) else "not_replayed", str(error)
+    except StepTypeError as error:
+        outcome, why = "not_replayed", str(error)
     except ThaiyyalError as error:
         outcome, why = "not_replayed", error.message
     differences = findings.differences()
@@ -115,6 +119,12 @@ class _Replayer:
         language = (
             session.reader.bundle.language if isinstance(session.reader, BundleRecordingReader) else None
         )
+        if (function := local_function(old)) is not None and session.is_redacted:
+            session.findings.add(
+                (*parent_position, 0, 0), _not_compared(timeline, function.name), is_independent=True
+            )
+        elif function is not None and payload is None:
+            payload = local_definition(function, old)
         replay_definition = compile_replay_definition(
             payload or definition.payload, old, definition.plan, language, session.step_types
         )
@@ -164,6 +174,13 @@ class _Replayer:
             return None
         finally:
             self._depth -= 1
+
+
+def _not_compared(timeline: Timeline, step: str) -> ReplayDifference:
+    record, text = timeline.record, "cannot run, because some values are not the real ones"
+    return ReplayDifference(
+        kind="stand_ins_decide", execution=record.id, workflow_id=record.workflow_id, step=step, text=text
+    )
 
 
 def _check(timeline: Timeline) -> None:

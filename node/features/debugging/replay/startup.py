@@ -49,7 +49,7 @@ def find_start_turn(
         start = migrations[-1] + 1
     elif record.origin is None:
         return None
-    elif not pairing.has_same_layout:
+    elif not pairing.has_same_layout and pairing.new.code_step is None:  # Calls are stored by step ID.
         raise NotReplayed(
             "it is a fork, and its reused results do not fit the changed steps or edges; replay "
             f"{record.origin} instead"

@@ -79,7 +79,7 @@ def replay_task(context: ReplayContext, task: Task) -> ReplayedTask:
         for each in exact.visits:
             task_context.mark_matched(each)
         return ReplayedTask(
-            task, _renumber_result(context, task, exact), task_context.position, exact, is_interrupted=True
+            task, renumber_result(context, task, exact), task_context.position, exact, is_interrupted=True
         )
     tokens = _task_context.set(task_context), current_attempt.set(task_context)
     try:
@@ -94,7 +94,7 @@ def replay_task(context: ReplayContext, task: Task) -> ReplayedTask:
         interrupted = task_context.interrupted_visit.report
         return ReplayedTask(
             task,
-            _renumber_result(context, task, interrupted),
+            renumber_result(context, task, interrupted),
             task_context.position,
             interrupted,
             is_interrupted=True,
@@ -112,7 +112,7 @@ def replay_task(context: ReplayContext, task: Task) -> ReplayedTask:
         for each in exact.visits:
             task_context.mark_matched(each)
         return ReplayedTask(
-            task, _renumber_result(context, task, exact, result.live), task_context.position, exact
+            task, renumber_result(context, task, exact, result.live), task_context.position, exact
         )
     result = _with_recorded_details(task_context, steps, result)
     report = (
@@ -268,7 +268,7 @@ def _with_recorded_details(
     result = with_fields(result, timings=timings, usage=usage)
     if task_context.as_recorded is None:
         return result
-    then_ = _renumber_result(context, task, task_context.as_recorded.report)
+    then_ = renumber_result(context, task, task_context.as_recorded.report)
     if result.wait is not None and then_.wait is not None:
         return with_fields(result, wait=with_fields(then_.wait, step=result.wait.step))
     if error is not None and then_.error is not None and error.node == then_.error.node:
@@ -291,7 +291,7 @@ def _compare_failure(task_context: ReplayTaskContext, error: StepError) -> None:
         task_context.report_difference("other_result", step, found)
 
 
-def _renumber_result(
+def renumber_result(
     context: ReplayContext, task: Task, report: RecordedAttempt, live: Sequence[int] = ()
 ) -> SegmentResult:
     """Return a recorded result, renumbered for the new definition. `live` decides the edges of new ports."""

@@ -154,6 +154,14 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.RESULTS: "values",
         FieldContent.ITEM: "item",
     },
+    "CallHistory": {
+        FieldContent.OURS: "seed outcome",
+        FieldContent.VALUE: "session signals",
+        FieldContent.ERROR: "cancellation",
+    },
+    "Call": {FieldContent.OURS: "step location", FieldContent.ITEM: "item", FieldContent.POLICY_KEYS: "keys"},
+    "CallEvent": {FieldContent.VALUE: "value"},
+    "Turn": {FieldContent.OURS: "calls outcome"},
     "FailedHandler": {FieldContent.OURS: "step"},
     "PendingStart": {
         FieldContent.OURS: "on_conflict",

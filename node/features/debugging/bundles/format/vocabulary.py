@@ -42,7 +42,8 @@ CODES: Final = frozenset(
     store_unavailable store_unknown sub_workflow_failed subject_invalid task_too_large task_unreadable terminated
     timeout too_deep too_many_items unknown_step_type url_refused value_too_large worker_lost workflow_not_found
     wrong_type command_failed connection_lost partly_written cannot_continue ConnectionFailed StepFailed $sample_missing
-    compensation_failed
+    compensation_failed nondeterministic function_failed function_stuck forbidden_call deadlock not_storable
+    call_unknown
     """.split()  # noqa: SIM905
     + [
         name

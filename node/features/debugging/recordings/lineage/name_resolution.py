@@ -23,6 +23,7 @@ from node.features.debugging.recordings.lineage.result_tracer import ResultTrace
 from node.features.debugging.recordings.lineage.step_rules import ROUND, SHARED, items_of
 from node.language.v2.lineage.traces import UNKNOWN, ValuePath, keys_of
 from node.language.v2.plan import ITEM
+from node.language.v2.steps.code import is_code_step
 from node.language.values import Value
 
 
@@ -193,6 +194,8 @@ def _item(
     step = inspector.step(position)
     if step is None:
         return line.described_as("unknown", f"an item of {round.loop}, whose definition is no longer stored")
+    if is_code_step(step.step):
+        return line.described_as("python", f"an argument of call {number} of the function {round.loop}")
     if step.type == "approval":
         return line.described_as("runtime", f"the data passed to a reminder of {round.loop}")
     if step.type == "while_loop":

@@ -100,6 +100,8 @@ class ResultTracer:
                     inspector, position, self._input_trace(self.step_context(inspector, position, None))
                 ),
             )
+        if step.index == plan.code_step:
+            return line.described_as("python", f"the result of the function {step.id}")
         if plan.level == 1:
             return self._at_level_1(part, line, position, step)
         key = id_of(inspector), result.turn, result.step, result.path

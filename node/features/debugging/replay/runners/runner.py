@@ -78,6 +78,7 @@ class ReplayRunner:
             self._process = await HelperProcess.start(
                 f"{__package__}.serving",
                 self._status_descriptor,
+                variables={"PYTHONHASHSEED": "0"},  # as in a package host, so that sets have the same order
                 descriptors=(self._status_descriptor, *descriptors),
                 stdout=output,
                 stderr=output,
