@@ -442,6 +442,19 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "imports_of_caller_max": "Running and queued imports per caller",
         },
     },
+    "local_variables": {
+        "thaiyyal.workflows.inspection": {
+            "tasks_max": "Tasks of a workflow function that are shown",
+            "frames_max": "Frames shown for one task",
+            "items_max": "Variables of a frame, and items of a collection or object",
+            "chars_max": "Length of a string",
+            "depth_max": "Nesting of a value",
+            "parts_max": "Values in one response; further collections show only their type",
+        },
+        "node.api.shared.function_replays": {
+            "replays_max": "Functions that the leader replays at once; others wait"
+        },
+    },
     "past_states": {
         "node.coordinator.state.store.recording_rows": {
             "MOVES_MAX": "Entries (moves) in one recording; the execution then continues unrecorded"

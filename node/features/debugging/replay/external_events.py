@@ -45,6 +45,7 @@ from node.features.debugging.replay.definitions import DefinitionPairing
 from node.features.debugging.replay.recording_index import StepInRound
 from node.features.debugging.replay.rule import CallbackCommand
 from node.features.debugging.replay.tasks import signal_name
+from node.language.messages import StepError
 
 if TYPE_CHECKING:
     from node.features.debugging.replay.driver import ReplayDriver
@@ -284,6 +285,13 @@ def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
                 )
             )
         )
+    elif original.calls and original.calls.cancellation and x.calls and not x.calls.cancellation:
+        # The function handles the cancellation, so the execution has no final status yet.
+        cancelled = replace(
+            original, error=StepError("cancelled", original.calls.cancellation, None, retryable=False)
+        )
+        asked = [e for e in entries if e.kind == EntryKind.CANCELLING]
+        driver.apply_command(CallbackCommand(lambda t: _end(t, driver, cancelled, "cancelled", asked)))
     elif original.status == "terminated":
         driver.apply_command(CallbackCommand(lambda t: _end(t, driver, original, "terminated", [])))
     return True
