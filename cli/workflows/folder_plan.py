@@ -5,6 +5,7 @@ cli/project/plan.py adds the other resources of a project to the plan.
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -165,6 +166,10 @@ def describe_workflow_problem(file: WorkflowFile, field_path: str, message: str)
     if not file.package:
         return describe_problem(file.path, file.source, field_path or "workflow", message)
     path, line = file.place_of(field_path)
+    if argument := re.match(r"nodes\[\d+\]\.data\.(.+)", field_path):
+        # An argument that the function computes is a template in the definition.
+        advice = "must be a literal or a module-level constant, without a template"
+        message = f"{argument[1]}: {message.replace('cannot be a template', advice)}"
     return f"{path}:{line}: {message}"
 
 

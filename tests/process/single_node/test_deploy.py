@@ -175,6 +175,11 @@ def test_versions_share_their_libraries_and_retain_the_library_versions(
         ({"a.py": notifier("a", head="import rates"), "rates.py": "\n1 / 0"}, "rates.py:2: ", "Zero"),
         ({"a.py": notifier("a").replace("call(notify)", "call('htp')")}, "a.py:10:", "http"),
         ({"a.py": notifier("a").replace('"a"', '"a", policy={"nope": 1}')}, "a.py:9:", "nope"),
+        (
+            {"a.py": notifier("a").replace("call(notify)", "approval(needed=ctx.random().randint(1, 2))")},
+            "a.py:10:",
+            "needed: must be a literal",
+        ),
         ({"a.py": notifier("a"), "b.py": notifier("a")}, "b.py:9: ", "a.py"),
         ({"a.py": "x = 1"}, "a.py: ", "@workflow"),
     ],
