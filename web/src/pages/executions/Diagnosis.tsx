@@ -159,8 +159,9 @@ function Reasons({
   // `CleanupStatus` shows the progress of a cleanup, its in-doubt writes and its dead letters.
   const isCleaning = isBlocked || !!cleanup?.outcome || !!cleanup?.running
   const hasFailure = cleanup?.failures.some(({ dead_letter }) => dead_letter)
+  // A function's own wait for its calls is left out, because each open call has a reason.
   const reasons = data.reasons.filter(
-    ({ code }) => code !== "in_doubt" && !(hasFailure && code === "dead_letter"),
+    ({ code }) => code !== "in_doubt" && code !== "calls" && !(hasFailure && code === "dead_letter"),
   )
   const causes = reasons
     .filter(({ code }) => !UPSTREAM_WAIT_CODES.has(code))
@@ -182,6 +183,7 @@ function Reasons({
         {text !== "in progress" && text && (
           <li>
             <Linked text={text} />
+            {reasons.some(({ code }) => code === "nondeterministic") && <em>: {data.to_change}</em>}
             {BY_BUDGET.test(data.text) && (
               <>
                 {" "}
@@ -200,7 +202,12 @@ function Reasons({
           <li key={`${reason.step}${reason.path}`}>
             <button
               className="link strong"
-              onClick={() => onChoose(reason.step, isBreakpointReason(reason) ? reason.path : undefined)}
+              onClick={() =>
+                onChoose(
+                  reason.step,
+                  isBreakpointReason(reason) || reason.detail.location ? reason.path : undefined,
+                )
+              }
             >
               {isBreakpointReason(reason) ? keyOf(reason.step, reason.path) : reason.step}
             </button>{" "}

@@ -3,7 +3,6 @@
 import { GitFork, SkipForward, X } from "lucide-react"
 import { useState } from "react"
 import { type Definition, ENDED, type Execution, type Json, type Usage } from "../../api"
-import { functionStepOf } from "../../code/source"
 import { bytes, duration, formatUtcTime, formatTime, pluralize, sentence, shortId } from "../../format"
 import { type Handler, undoOf } from "../../graph/handlers"
 import { Masked } from "../../masks/Masked"
@@ -64,7 +63,6 @@ export function StepPanel(props: StepPanelProps) {
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
-  const isFunction = !!node && node === functionStepOf(definition)
   const usage = (stateAtEvent ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
   const ofStep = [...states.values()].filter(({ id }) => id === step)
   const all = path?.length ? ofStep.filter((state) => isWithin(state.path, path)) : ofStep
@@ -164,7 +162,7 @@ export function StepPanel(props: StepPanelProps) {
           {keyOf(step, breakpoint.path)} is {describeBreakpoint(breakpoint)}
         </p>
       )}
-      {main?.waitsFor && !breakpoint && !(isFunction && main.waitsFor === "loop") && (
+      {main?.waitsFor && !breakpoint && (
         <p className="note">
           Waiting for <Linked text={main.waitsFor} />
         </p>
