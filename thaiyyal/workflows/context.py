@@ -15,7 +15,9 @@ from thaiyyal.contract.invocation import Converter, converter_of_result, convert
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
 from thaiyyal.workflows.declarations import declaration_of
-from thaiyyal.workflows.function_run import FunctionRun, RestartRequested, stored_copy
+from thaiyyal.workflows.failures import RestartRequested
+from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.stored_values import stored_copy
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

@@ -10,34 +10,29 @@ import asyncio
 import contextlib
 import gc
 import heapq
-import math
 import random
-import re
 import sys
-import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from dataclasses import dataclass
-from itertools import chain, repeat
 from types import FrameType
 from typing import Any, Final
 
 from thaiyyal.contract.invocation import convert_inputs
-from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.call_comparison import describe_call, excerpt, is_equivalent
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
+from thaiyyal.workflows.stored_values import stored_copy
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
 _TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
 _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
-_LINES_MAX: Final = 40
-_CALL_CHARS_MAX: Final = 4000
-_DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 Log = Callable[[str, str, Mapping[str, Any]], None]
 """Receives a log line as (stream, text, fields)."""
@@ -45,14 +40,6 @@ Log = Callable[[str, str, Mapping[str, Any]], None]
 
 class _Abandoned(BaseException):
     """Unwinds the code of a function that must not continue. `except Exception` does not catch it."""
-
-
-class RestartRequested(BaseException):
-    """Unwinds a function that has called `ctx.restart`."""
-
-    def __init__(self, site: CallSite, arguments: dict[str, Any], location: str) -> None:
-        super().__init__()
-        self.call = site, arguments, location
 
 
 @dataclass(slots=True)
@@ -80,9 +67,7 @@ class FunctionRun:
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = request["inputs"]
         self._seed: str = request["seed"]
-        self._is_fork = (
-            self._seed != self.execution_id
-        )  # Its history begins with the calls of other executions.
+        self._is_fork = self._seed != self.execution_id  # A fork inherits the seed and the first calls.
         self._random: random.Random | None = None
         self._recorded: list[list[Any]] = request["calls"]
         self._recorded_events: int = request["received"]
@@ -225,9 +210,9 @@ class FunctionRun:
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
         elif not self._repeats(self._recorded[number], step, arguments):
-            now, before = _describe(step, arguments), _describe(*self._recorded[number][:2])
+            now, before = describe_call(step, arguments), describe_call(*self._recorded[number][:2])
             same = next((at for at, char in enumerate(now) if before[at : at + 1] != char), 0)
-            self._differs(location, f"its call {number} is now {_excerpt(now, same)}", number, same)
+            self._differs(location, f"its call {number} is now {excerpt(now, same)}", number, same)
             raise _Abandoned
         elif self.matched is not None:
             self.matched.append([step, location])
@@ -238,7 +223,7 @@ class FunctionRun:
         is_same_step = recorded[0] == step or self.matched is not None
         return is_same_step and (
             recorded[1] == arguments
-            or _is_equivalent(recorded[1], arguments, self.execution_id if self._is_fork else "")
+            or is_equivalent(recorded[1], arguments, self.execution_id if self._is_fork else "")
         )
 
     async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
@@ -341,12 +326,10 @@ class FunctionRun:
             for task in others:
                 task.cancel()
             await asyncio.gather(*others, return_exceptions=True)
-        restart = first if isinstance(first := _first_member(error), RestartRequested) else None
+        restart = first if isinstance(first := first_member(error), RestartRequested) else None
         if restart is not None and not self._is_cancelled and not self._is_abandoned:
-            try:
-                await self.call(
-                    *restart.call
-                )  # If the call succeeds, the execution ends without another turn.
+            try:  # If the call succeeds, the execution ends without another turn.
+                await self.call(*restart.call)
             except CallFailed as refused:
                 error = refused
         if self._is_abandoned:
@@ -356,40 +339,10 @@ class FunctionRun:
         elif self._is_cancelled and (restart is not None or isinstance(error, asyncio.CancelledError)):
             self.outcome = "cancelled"
         else:
-            self._fail(error, ended_at)
-
-    def _fail(self, error: BaseException, ended_at: int) -> None:
-        self.outcome = "failed"
-        self.failed_at = min(
-            [ended_at, *(each.event for each in _causes(error) if isinstance(each, CallFailed))]
-        )
-        error = _first_member(error) or error
-        frames = [
-            each for each in traceback.extract_tb(error.__traceback__) if each.filename in self.sites.own
-        ]
-        location = (
-            f"{self.sites.own.name_of(frames[-1].filename)}:{frames[-1].lineno}"
-            if frames
-            else self.sites.location
-        )
-        if isinstance(error, CallFailed):
-            location, code, text = error.location, error.code, f"step {error.step} failed: {error.message}"
-        elif isinstance(error, StepFailed):
-            code, text = error.code, error.message
-        else:
-            code = "forbidden_call" if isinstance(error, NondeterminismError) else "function_failed"
-            text = f"{type(error).__name__}: {error}".removesuffix(": ")
-            lines = [
-                "Traceback (most recent call last):\n",
-                *(
-                    line.replace(frame.filename, self.sites.own.name_of(frame.filename), 1)
-                    for frame in frames[-_LINES_MAX:]
-                    for line in traceback.format_list([frame])
-                ),
-                text,
-            ]
-            self.report_log("stderr", "".join(lines), {})
-        self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
+            self.outcome, self.failed_at = "failed", min([ended_at, *failed_events(error)])
+            self.failure, trace = failure_of(error, self.sites)
+            if trace:
+                self.report_log("stderr", trace, {})
 
     def _abandon(self, location: str, text: str, code: str) -> None:
         """Fail the function without running any more of its code."""
@@ -440,7 +393,7 @@ class FunctionRun:
         self._mismatch = f"{location}: the function is not deterministic, or its code has changed: {text}"
         if number is not None and number < len(self._recorded):
             step, arguments, recorded_at, _ = self._recorded[number]
-            recorded = _excerpt(_describe(step, arguments), position)
+            recorded = excerpt(describe_call(step, arguments), position)
             self._mismatch += f", but the history has {recorded} from {recorded_at}"
 
     # ---- logs
@@ -454,74 +407,3 @@ class FunctionRun:
         """Log an exception that no task has handled."""
         if not self._is_abandoned:
             self.report_log("stderr", f"{context['message']}: {context.get('exception')!r}", {})
-
-
-def stored_copy(value: Any, what: str) -> Any:
-    """Return the value as the engine stores it, or raise `StepFailed`."""
-    try:
-        packed = pack(value)
-        packed.partition(b"\0")[0].decode()
-        copy = unpack(packed)
-        if packed.count(b"[") + packed.count(b"{") > _DEPTH_MAX and _is_too_deep(copy):
-            raise NotPlain(f"it is nested more than {_DEPTH_MAX} levels deep")
-        return copy
-    except (NotPlain, UnicodeError) as error:
-        reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
-        raise StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False) from None
-
-
-def _is_too_deep(value: Any) -> bool:
-    level = [value]
-    for _ in range(_DEPTH_MAX):
-        members = (
-            each.values() if type(each) is dict else each for each in level if type(each) in (dict, list)
-        )
-        level = list(chain.from_iterable(members))
-    return bool(level)
-
-
-def _first_member(error: BaseException | None) -> BaseException | None:
-    """Return the exception that stands for a group. Any other exception takes precedence over a restart."""
-    if not isinstance(error, BaseExceptionGroup):
-        return error
-    return min(map(_first_member, error.exceptions), key=lambda each: isinstance(each, RestartRequested))
-
-
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an exception, the members of its groups, and the exceptions that it was raised from."""
-    pending, seen = [error], set()
-    for each in pending:
-        if each is not None and id(each) not in seen:
-            seen.add(id(each))
-            yield each
-            pending += [each.__cause__, each.__context__]
-            pending += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-
-
-def _is_equivalent(first: Any, second: Any, fork_id: str) -> bool:
-    """Compare a recorded value with a new one. NaN equals NaN, and the ID of a fork equals that of its origins."""
-    if fork_id and isinstance(first, str) and isinstance(second, str) and fork_id in second:
-        head, *rest = map(re.escape, second.split(fork_id))
-        pattern = head + r"(?P<id>\S{1,300})" + "(?P=id)".join(rest)
-        return first == second or re.fullmatch(pattern, first) is not None
-    if isinstance(first, dict) and isinstance(second, dict):
-        return first.keys() == second.keys() and all(
-            _is_equivalent(first[key], second[key], fork_id) for key in first
-        )
-    if isinstance(first, list) and isinstance(second, list):
-        return len(first) == len(second) and all(map(_is_equivalent, first, second, repeat(fork_id)))
-    return bool(first == second) or all(
-        isinstance(each, float) and math.isnan(each) for each in (first, second)
-    )
-
-
-def _describe(step: str, arguments: Mapping[str, Any]) -> str:
-    return f"{step}({', '.join(f'{name}={value!r}' for name, value in arguments.items())})"
-
-
-def _excerpt(text: str, at: int) -> str:
-    """Shorten the description of a very large call to its start, and the part around the position `at`."""
-    part = _CALL_CHARS_MAX // 4
-    if len(text) > _CALL_CHARS_MAX and at > 3 * part:
-        text = f"{text[:part]}…{text[at - part :]}"
-    return text[:_CALL_CHARS_MAX] + "…" * (len(text) > _CALL_CHARS_MAX)

@@ -165,9 +165,8 @@ class Guards:
         is_busy = now[0] - since[0] > busy_s_max
         if not is_busy and now[1] - since[1] <= blocked_s_max:
             return
-        signal.setitimer(
-            signal.ITIMER_REAL, _AGAIN_EVERY_S, _AGAIN_EVERY_S
-        )  # The function may catch the exception.
+        # The function may catch the exception, so the interrupt is repeated.
+        signal.setitimer(signal.ITIMER_REAL, _AGAIN_EVERY_S, _AGAIN_EVERY_S)
         self._interrupt(
             frame, f"{busy_s_max:g} seconds of CPU time" if is_busy else f"{blocked_s_max:g} seconds"
         )
