@@ -8,6 +8,7 @@ from typing import Any, Final
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
 
+bytes_max: Final = 62 * 1024 * 1024  # A task's result may have 63 MiB.
 _DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 
@@ -15,6 +16,8 @@ def stored_copy(value: Any, what: str) -> Any:
     """Return the value as the engine stores it, or raise `StepFailed`."""
     try:
         packed = pack(value)
+        if len(packed) > bytes_max:
+            raise NotPlain(f"it has {len(packed)} bytes (limit: {bytes_max}); pass it on in parts")
         packed.partition(b"\0")[0].decode()
         copy = unpack(packed)
         if packed.count(b"[") + packed.count(b"{") > _DEPTH_MAX and _is_too_deep(copy):

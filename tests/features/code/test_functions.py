@@ -8,7 +8,7 @@ import pytest
 from node.language.analysis.lint import lint_workflow
 from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import CodeDriver
-from thaiyyal.workflows import guards, registered
+from thaiyyal.workflows import guards, registered, stored_values
 from thaiyyal.workflows.definition import definition_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 
@@ -311,3 +311,11 @@ def test_unions_named_tuples_and_derived_fields_keep_their_types(drive):
     d.begin()
     d.signal("ambiguous", {"reason": "no"})
     assert d.result() == ["invalid_data", "[Paid(at=Point(x=1.0), fee=2), Declined(reason='no'), None]"]
+
+
+def test_an_argument_that_is_too_large_fails_with_its_line(drive, monkeypatch):
+    monkeypatch.setattr(stored_values, "bytes_max", 1000)
+    d = drive(main_with("await ctx.call(write, 'x' * 1000)"))
+    d.begin()
+    d.run()
+    assert (d.root.error.code, d.root.error.message.partition(": ")[0]) == ("not_storable", "shop.py:10")
