@@ -8,7 +8,8 @@ from typing import Any, Final
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
 
-bytes_max: Final = 62 * 1024 * 1024  # A task's result may have 63 MiB.
+bytes_max: Final = 62 * 1024 * 1024
+"""The maximum size of the arguments of one call, or of the result of a workflow function."""
 _DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 
