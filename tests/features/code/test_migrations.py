@@ -1,16 +1,21 @@
 """Moves the executions of a workflow function to edited code, on the state machine and with real replays."""
 
+import random
 import textwrap
+from collections import Counter
 
 import pytest
 from msgspec.structs import replace
 
 from node.api.shared.function_replays import FunctionReplay
 from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Gate
 from node.coordinator.state.executions.scopes import times_migrated
 from node.features.workflows.migrations.function_replay import call_targets, match_calls
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.state import (
+    MIGRATIONS,
+    ClearMigration,
     CreateMigration,
     EndMigration,
     Migration,
@@ -23,12 +28,13 @@ from node.features.workflows.migrations.version_diff import diff_plans
 from node.language import codec
 from node.language.v2.steps.code import turn_request
 from node.worker.python_steps.user_steps import to_plain
+from tests.features.code.test_random_schedules import INTERPRETER, act, random_tree
 from tests.support.rigs.code_rig import CodeDriver
 from tests.support.rigs.saga_rig import ROOT, value
 from thaiyyal.workflows import registered
 from thaiyyal.workflows.inspection import replay
 
-KEY = "default", "mg"
+OTHER = ROOT[:-1] + "2"
 
 
 def source(body):
@@ -36,12 +42,52 @@ def source(body):
 
 
 class _Driver(CodeDriver):
-    def signal(self, name, payload=None):
-        return self.apply(c.Signal(ROOT, name, value(payload), migrations=times_migrated(self.root)))
+    """Also does what the leader does in a migration of the root execution."""
+
+    def signal(self, name, payload=None, *, id=ROOT):
+        return self.apply(c.Signal(id, name, value(payload), migrations=times_migrated(self.executions[id])))
+
+    def begin_migration(self, definition, *, resend_unknown=False):
+        self._target = self.define(definition).plan
+        self.apply(c.RegisterWorkflow("main", self._target, "", ""))
+        self.key = "default", f"mg-{len(MIGRATIONS.of(self.state))}"
+        version = self.state.workflows["main"].versions[-1].version
+        fields = {
+            "from_version": None,
+            "executions": None,
+            "wait_s": 60.0,
+            "by": "ann",
+            "reason": "",
+            "up_to": 999,
+        }
+        row = Migration(
+            id=self.key[1], workflow_id="main", to_version=version, resend_unknown=resend_unknown, **fields
+        )
+        self.apply(CreateMigration("default", row))
+
+    def replayed(self):
+        """Replay the history on the loaded code, and return the command for the result."""
+        x = self.root
+        plans, item = (self._plans[x.plan], self._plans[self._target]), MigrationItem(ROOT, x.number)
+        inputs = codec.decode(x.context) if x.context else {}
+        request = turn_request(ROOT, inputs, codec.decode(replace(x.calls, session=None).turn_input()))
+        found = replay(registered()["main"], to_plain(request) | {"matches_calls": True}, shows_tasks=False)
+        try:
+            response = FunctionReplay(matched=found["matched"], differs_at=found["differs_at"])
+            item = replace(item, replayed=match_calls(x.calls, response, *map(call_targets, plans)))
+        except CannotMigrate as error:
+            item = replace(item, refusal=error.finding)
+        return MoveExecutions(*self.key, self._target, {x.plan: diff_plans(*plans)}, [item])
+
+    def end_migration(self):
+        """Return the counts of the migration."""
+        counts = total_counts(self.state, self.key)
+        self.apply(EndMigration("default", "main", self.key[1], ""), ClearMigration(*self.key))
+        return counts
 
 
 class Migrator:
-    """Runs the old code until it waits, and then does what the leader does in a migration."""
+    """Starts one body of a function, and migrates its execution to another."""
 
     def __init__(self, load, old):
         self._load = load
@@ -49,43 +95,20 @@ class Migrator:
         self.driver = _Driver()
         self.driver.begin()
 
-    def edit(self, new, *, resend_unknown=False):
-        """Load the new code, register it, and start a migration to it."""
+    def edit(self, new, **options):
+        """Load the new code, and start a migration to it."""
         self._load(source(new))
-        driver, other = self.driver, CodeDriver()
-        driver.packages = other.packages
-        self._target = driver.define(other.definitions["main"]).plan
-        driver.apply(c.RegisterWorkflow("main", self._target, "", ""))
-        fields = {"from_version": None, "executions": None, "wait_s": 60.0, "by": "ann", "reason": ""}
-        row = Migration(
-            id="mg", workflow_id="main", to_version=2, up_to=99, resend_unknown=resend_unknown, **fields
-        )
-        driver.apply(CreateMigration("default", row))
-
-    def check(self):
-        """Replay the history on the new code, and return the command for the result."""
-        x, plans = (
-            self.driver.root,
-            (self.driver._plans[self.driver.root.plan], self.driver._plans[self._target]),
-        )
-        item = MigrationItem(ROOT, x.number)
-        request = turn_request(ROOT, {}, codec.decode(replace(x.calls, session=None).turn_input()))
-        found = replay(registered()["main"], to_plain(request) | {"matches_calls": True}, shows_tasks=False)
-        try:
-            response = FunctionReplay(matched=found["matched"], differs_at=found["differs_at"])
-            item = replace(item, replayed=match_calls(x.calls, response, *map(call_targets, plans)))
-        except CannotMigrate as error:
-            item = replace(item, refusal=error.finding)
-        return MoveExecutions(*KEY, self._target, {x.plan: diff_plans(*plans)}, [item])
+        other = CodeDriver()
+        self.driver.packages = other.packages
+        self.driver.begin_migration(other.definitions["main"], **options)
 
     def migrate(self, new, **options):
         """Return None if the execution has moved, and otherwise the refusal."""
+        plan = self.driver.root.plan
         self.edit(new, **options)
-        self.driver.apply(self.check())
-        counts = total_counts(self.driver.state, KEY)
-        self.driver.apply(EndMigration("default", "main", "mg", ""))
-        assert counts.moved + counts.refused == 1
-        assert (self.driver.root.plan == self._target) == bool(counts.moved)
+        self.driver.apply(self.driver.replayed())
+        counts = self.driver.end_migration()
+        assert (counts.moved, counts.refused) == ((0, 1) if self.driver.root.plan == plan else (1, 0))
         return counts.refusals[0].finding if counts.refusals else None
 
 
@@ -230,13 +253,15 @@ def test_a_history_that_grows_after_the_replay_is_replayed_again(started):
     old = 'await ctx.signal("one")\nawait ctx.signal("old")'
     migrator, driver = started(old)
     migrator.edit('await ctx.signal("one")\nawait ctx.signal("new")')
-    stale, plan = migrator.check(), driver.root.plan
+    stale, plan = driver.replayed(), driver.root.plan
     driver.signal("one")
     driver.run()  # The suspended function still has the old code.
     driver.apply(stale)
-    assert (driver.root.plan, list(paused_by(driver.state, KEY))) == (plan, [ROOT])
-    driver.apply(migrator.check())
-    assert [each.finding.reason for each in total_counts(driver.state, KEY).refusals] == ["replay_differs"]
+    assert (driver.root.plan, list(paused_by(driver.state, driver.key))) == (plan, [ROOT])
+    driver.apply(driver.replayed())
+    assert [each.finding.reason for each in total_counts(driver.state, driver.key).refusals] == [
+        "replay_differs"
+    ]
     assert not driver.root.is_migrating
 
 
@@ -251,3 +276,45 @@ def test_fixed_code_rescues_an_execution_that_is_paused_as_nondeterministic(star
     assert [each.error.code for each in driver.state.deadletters.letters.values()] == ["nondeterministic"]
     assert migrator.migrate(body.format(1)) is None
     assert (driver.result(), driver.written) == ("done", [1])
+
+
+def test_a_retried_execution_moves_while_it_waits_for_a_slot_of_its_workflow(load):
+    policy = '@workflow(policy={"concurrency": {"max": 1}})'
+    load(source('await ctx.call(write, "a")\nreturn "done"').replace("@workflow", policy))
+    driver = _Driver()
+    definition = driver.definitions["main"]
+    driver.start(definition | {"policy": definition["policy"] | {"deadline": "10s"}})
+    driver.do("main")
+    driver.wait(11)
+    driver.start(definition, id=OTHER)
+    driver.retry()
+    assert (driver.root.gate, driver.root.attempts) == (Gate.SLOT, {})
+    driver.begin_migration(definition)
+    driver.apply(driver.replayed())
+    assert driver.end_migration().moved == 1
+    assert driver.result() == "done"
+
+
+@pytest.mark.slow
+def test_random_functions_end_without_repeating_a_write_if_they_move_at_random_times(load):
+    load(INTERPRETER)
+    moved = 0
+    for seed in range(300):
+        rng, driver = random.Random(seed), _Driver()
+        definition = driver.definitions["main"]
+        driver.start(definition, {"tree": random_tree(rng, iter(range(10**6)), 3)})
+        for _ in range(5000):
+            if not driver.state.executions.awake:
+                break
+            if not driver.root.status and rng.random() < (0.01 if driver.root.active else 0.2):
+                nodes = rng.sample(definition["nodes"], len(definition["nodes"]))
+                driver.begin_migration(definition | {"nodes": nodes, "description": str(rng.random())})
+                driver.apply(driver.replayed())
+                moved += driver.end_migration().moved
+            act(driver, rng, may_fail=seed % 2 == 1)
+        errors = {x.error.code for x in driver.executions.values() if x.error is not None}
+        assert driver.root.status, seed
+        assert errors <= {"refused", "cancelled"}, seed
+        assert set(Counter(driver.written).values()) <= {1}, seed
+        driver.turns.discard_idle(0)
+    assert moved > 300

@@ -179,8 +179,8 @@ def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: Migratio
 def _end_function_waits(t: Transition, x: Execution, versions: VersionPair, steps: CallSteps) -> None:
     """Give the function a turn, because the new code may add calls. A call whose limit has changed queues again."""
     old, new = versions.old.program, versions.new.program
-    function = x.attempts[old.function_segment]
-    if function.stage == Stage.LOOP:
+    function = x.attempts.get(old.function_segment)  # A fork or a retry has none while it waits to start.
+    if function is not None and function.stage == Stage.LOOP:
         make_ready(t, x, old, x, function)
     for scope in (x.scopes or {}).values():
         for at, attempt in scope.attempts.items():
