@@ -432,7 +432,7 @@ export function ExecutionPage({ id }: { id: string }) {
                   isLive={isLive && !past}
                   chosen={chosen}
                   call={call?.number}
-                  hidden={functionStep?.id}
+                  functionStep={functionStep?.id}
                   critical={critical}
                   onChoose={choose}
                 />

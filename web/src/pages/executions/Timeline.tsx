@@ -20,8 +20,8 @@ interface TimelineProps {
   chosen: string | undefined
   /** The number of the selected call, in a code workflow. Only its row is then marked. */
   call?: number
-  /** A step that gets no row. */
-  hidden?: string
+  /** The function of a code workflow. It gets no row, and calls that start together are sorted by number. */
+  functionStep?: string
   critical: ReadonlySet<string>
   onChoose: (step: string, path: number[]) => void
 }
@@ -34,7 +34,7 @@ export function Timeline({
   isLive,
   chosen,
   call,
-  hidden,
+  functionStep,
   critical,
   onChoose,
 }: TimelineProps) {
@@ -42,9 +42,12 @@ export function Timeline({
   const rows = useMemo(
     () =>
       [...states.values()]
-        .filter(({ id, spans }) => spans.length && id !== hidden)
-        .sort((a, b) => a.spans[0].from - b.spans[0].from || a.seq - b.seq),
-    [states, hidden],
+        .filter(({ id, spans }) => spans.length && id !== functionStep)
+        .sort(
+          (a, b) =>
+            a.spans[0].from - b.spans[0].from || (functionStep ? a.path[0] - b.path[0] : a.seq - b.seq),
+        ),
+    [states, functionStep],
   )
   const virtual = useVirtualizer({
     count: rows.length,
