@@ -31,6 +31,7 @@ from cli.project.dependencies import Dependencies, read_dependencies
 from cli.project.layout import Project, source_files
 from cli.project.python_files import SourceFiles, StepsInvalid, declares_workflows, module_name
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
+from node.helper_process import INHERITED_VARIABLES
 from node.language.packages.descriptions import PackageDescription
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
@@ -169,6 +170,8 @@ def _import_in_subprocess(steps: CodePackage, libraries: str) -> dict[str, Any]:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 cwd=scratch,
+                # A host has no other variables either, and their values must not end up in a definition.
+                env={name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ},
                 timeout=import_s_max,
                 check=True,
             )

@@ -238,6 +238,8 @@ def _record_converter(kind: type, depth: int, numbers: _Numbers) -> Converter | 
     derived = [each.name for each in dataclasses.fields(kind) if not each.init] if is_class else []
 
     def to_record(value: Any) -> Any:
+        if not isinstance(value, Mapping):
+            raise TypeError(f"must be an object with the fields of {kind.__name__}")
         fields = _convert_fields(converters, value)
         later = {name: fields.pop(name) for name in derived if name in fields}
         record = kind(**fields)

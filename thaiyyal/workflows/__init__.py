@@ -5,6 +5,7 @@
     errors.py           the exceptions that a function sees
     sources.py          finds the code that a function can reach
     call_sites.py       finds the calls in that code
+    undo_policies.py  builds the compensation that a call's policy names
     definition.py       builds the workflow definition, with one step for each call site
     turns.py            the messages between a node and a function, and the suspended functions of a process
     function_run.py     one function's calls, events and replay

@@ -24,6 +24,7 @@ from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
+from thaiyyal.workflows.undo_policies import compensation_data
 
 _STEP_TYPES: Final = {
     "sleep": "delay",
@@ -32,6 +33,8 @@ _STEP_TYPES: Final = {
     "child": "sub_workflow",
     "restart": "restart",
 }
+COMPENSATION: Final = "compensation"
+"""The `method` of a site that only the engine calls."""
 _METHODS: Final = frozenset({"call", "undo", *_STEP_TYPES})
 _NOT_CALLABLE: Final = {
     **{kind: f"use ctx.{method}()" for method, kind in _STEP_TYPES.items()},
@@ -55,6 +58,8 @@ class CallSite:
     fields: frozenset[str] | None  # the names of all arguments; None if any are accepted
     id: str = ""
     location: str = ""
+    passed: tuple[str, ...] = ()  # the names of the arguments, if the policy has `undo`
+    compensation: CallSite | None = None  # the step that the policy's `undo` names
 
     def accepts(self, method: str, target: str, policy: Policy, arguments: Mapping[str, Any]) -> bool:
         """Return whether the site's step would do exactly what this call asks for."""
@@ -107,17 +112,23 @@ class CallSites:
                 text = f"ctx.{node.func.attr}() does nothing unless it is awaited; put `await` before it"
                 raise WorkflowInvalid(text, source.file, node.lineno)
             for found in self._sites_of(source, node, node.func.attr, policy):
-                site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
+                if "undo" in policy:
+                    found.passed = _passed_names(source, node, found)
+                try:
+                    site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
+                except TypeError as error:
+                    raise WorkflowInvalid(str(error), source.file, node.lineno) from None
                 for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
                     self.by_line.setdefault((source.file, line), []).append(site)
 
     def _add(self, site: CallSite, location: str) -> CallSite:
         # Unlike ==, repr distinguishes True from 1.
-        known = self._by_content.setdefault(repr((site.method, site.target, site.data, site.policy)), site)
+        content = site.method, site.target, site.data, site.policy, site.passed
+        known = self._by_content.setdefault(repr(content), site)
         if known is not site:
             return known
         named = site.constants.get({"signal": "name", "child": "workflow_id"}.get(site.method, ""))
-        base = site.target if site.method in ("call", "undo") else site.method
+        base = site.target if site.method in ("call", "undo", COMPENSATION) else site.method
         site.id = base = named[:100] if isinstance(named, str) and named.isprintable() and named else base
         number = 1
         while site.id in self._ids or (site.method == "undo" and undo_id(site) in self._ids):
@@ -126,6 +137,13 @@ class CallSites:
         self._ids.update([site.id, undo_id(site)] if site.method == "undo" else [site.id])
         site.location = location
         self.all.append(site)
+        if "undo" in site.policy:
+            undo = step_types.registered()[site.policy["undo"]]
+            data = compensation_data(undo, site.id, site.passed, site.constants)
+            # Each write needs a compensation step of its own, so `passed` makes the content unique.
+            site.compensation = self._add(
+                CallSite(COMPENSATION, undo.name, "task", data, {}, {}, None, passed=(site.id,)), location
+            )
         return site
 
     # ---- policies
@@ -352,6 +370,19 @@ def step_signature(declared: UserStepType) -> inspect.Signature:
     )
 
 
+def _passed_names(source: FunctionSource, node: ast.Call, site: CallSite) -> tuple[str, ...]:
+    """Return the names of the arguments that a call with the policy `undo` certainly passes."""
+    if site.method != "call" or site.target == "set":
+        text = "the policy undo applies only to the ctx.call() of a write; use ctx.undo() for anything else"
+        raise WorkflowInvalid(text, source.file, node.lineno)
+    if site.fields is not None:
+        return tuple(sorted(site.fields))
+    parameters = step_signature(step_types.registered()[site.target]).parameters
+    names = {name for name, each in parameters.items() if each.default is each.empty}
+    names.update(list(parameters)[: len(node.args) - 1], (each.arg for each in node.keywords if each.arg))
+    return tuple(sorted(names))
+
+
 def _is_with_policy(node: ast.AST) -> bool:
     return (
         isinstance(node, ast.Call)
@@ -370,6 +401,13 @@ def _assigned_policies(source: FunctionSource) -> Iterator[tuple[str, ast.Call]]
 
 def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
     policy = _keywords(source, node, "a policy")
+    if "undo" in policy:
+        given = next(
+            (source.constant(each.value) for each in node.keywords if each.arg == "undo"), policy["undo"]
+        )
+        if (undo := step_declaration(given)) is None:
+            raise WorkflowInvalid("the policy's undo must be a @step_type function", source.file, node.lineno)
+        policy["undo"] = undo.name
     for name, value in policy.items():
         if not _is_json(value):
             text = (
@@ -377,8 +415,4 @@ def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
                 'To limit calls by one of their arguments, use a key such as "item.customer"'
             )
             raise WorkflowInvalid(text, source.file, node.lineno)
-        if name.startswith("undo"):
-            raise WorkflowInvalid(
-                "register a compensation with ctx.undo(), not in a policy", source.file, node.lineno
-            )
     return policy

@@ -72,8 +72,11 @@ class WorkflowContext:
     def with_policy(self, **policy: Any) -> WorkflowContext:
         """Return a context whose calls have this step policy, such as `retry={"max_attempts": 3}` or `queue="gpu"`.
 
-        The values must be literals or module-level constants.
+        The values must be literals or module-level constants. `undo` is a step that compensates the call if the
+        execution fails or is cancelled. It gets those arguments of the call that it declares, and `result`.
         """
+        if undo := step_declaration(policy.get("undo")):
+            policy["undo"] = undo.name
         return WorkflowContext(self._run, {**self._policy, **with_seconds(policy)})
 
     @overload

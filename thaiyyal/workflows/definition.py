@@ -8,7 +8,7 @@ from typing import Any, Final
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.contract.introspection import describe_parameters
 from thaiyyal.contract.type_hints import Json
-from thaiyyal.workflows.call_sites import call_sites_of, undo_id, with_seconds
+from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.sources import source_text
@@ -41,7 +41,8 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         node = {"id": site.id, "type": site.type, "data": site.data, "location": site.location}
         names = [each for each in (site.id, site.target, site.constants.get("name")) if isinstance(each, str)]
         unused.difference_update(names)
-        node |= {"policy": site.policy} if site.policy else {}
+        policy = {**site.policy, "undo": site.compensation.id} if site.compensation else site.policy
+        node |= {"policy": policy} if policy else {}
         node |= next(({"class": classes[each]} for each in names if each in classes), {})
         nodes.append(node)
         if site.method == "undo":
@@ -52,7 +53,8 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
                 "policy": {"undo": site.id},
             }
             nodes.append(registration | {"location": site.location})
-        edges.append({"source": name, "sourceHandle": "call", "target": nodes[-1]["id"]})
+        if site.method != COMPENSATION:
+            edges.append({"source": name, "sourceHandle": "call", "target": nodes[-1]["id"]})
     if unused:
         text = f"`classes` names {min(unused)!r}, which is not an input, step or signal of the workflow"
         raise WorkflowInvalid(text, sites.sources[0].file, sites.sources[0].node.lineno)

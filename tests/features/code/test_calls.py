@@ -200,6 +200,52 @@ def test_a_completed_function_is_not_compensated_and_a_discarded_one_makes_no_ca
     assert d.written == ["book", "unlock"]
 
 
+PAIRED = """
+    @step_type("refund")
+    def refund(what, *, result: str | None, note: str = "default"): pass
+    @workflow
+    async def main(ctx):
+        paired = ctx.with_policy(undo=refund, undo_if_in_doubt=True)
+        await asyncio.gather(paired.call(write, "hotel"), paired.call(write, what="flight"), ctx.call(read, "check"))
+"""
+
+
+@pytest.mark.parametrize("ending", ["failure", "cancellation"])
+def test_an_undo_policy_compensates_writes_that_end_after_their_calls_were_cancelled(drive, ending):
+    d = drive(PAIRED)
+    d.begin()
+    hotel, flight = d.dispatch("write"), d.dispatch("write")
+    if ending == "failure":
+        d.fail("read")
+    else:
+        d.cancel()
+    d.run()
+    d.report(flight, "outcome_unknown")
+    d.report(hotel)
+    d.run()
+    assert d.root.status == {"failure": "failed", "cancellation": "cancelled"}[ending]
+    assert [data for _, data in d.effects] == [
+        {"what": "hotel"},
+        {"what": "hotel", "result": "wrote hotel"},
+        {"what": "flight", "result": None},
+    ]
+    d.check_recordings()
+
+
+def test_the_turn_that_exceeds_the_history_limit_still_registers_its_compensations(drive):
+    d = drive("""
+        @workflow
+        async def main(ctx):
+            await ctx.call(write, "book")
+            ctx.undo(write, "unbook")
+            await asyncio.gather(*(ctx.call(read, number) for number in range(10)))
+    """)
+    d.state.limits = msgspec.structs.replace(d.state.limits, journal_max=40)
+    d.begin()
+    d.run()
+    assert (d.root.error.code, d.written) == ("history_too_long", ["book", "unbook"])
+
+
 def test_a_function_may_handle_a_cancellation_and_complete(drive):
     d = drive("""
         @workflow

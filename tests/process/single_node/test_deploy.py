@@ -118,6 +118,19 @@ def test_a_staged_version_is_released_and_rolled_back(node: EmbeddedNode) -> Non
     assert ok(node.cli("integrations", "list")).count("code-a") == 1
 
 
+def test_the_environment_of_the_shell_is_not_stored_in_a_definition(node: EmbeddedNode, monkeypatch) -> None:
+    monkeypatch.setenv("SHOP_TOKEN", "hunter2")
+    lines = [
+        "import os, thaiyyal",
+        "TOKEN = os.environ.get('SHOP_TOKEN', 'unset')",
+        "@thaiyyal.workflow",
+        "async def token(ctx): return await ctx.call('set', values={'token': TOKEN})",
+    ]
+    write({"tokens.py": "\n".join(lines)})
+    ok(node.cli("deploy", "tokens.py"))
+    assert result(node, "token") == {"token": "unset"}
+
+
 def test_the_steps_of_a_file_are_private_to_its_workflows(node: EmbeddedNode, tmp_path: Path) -> None:
     write({"a.py": notifier("a", "'a'"), "b.py": notifier("b", "'b'")})
     ok(node.cli("deploy", "."))

@@ -46,8 +46,7 @@ def rewound(
     found.to_reopen = [
         number
         for number, call in enumerate(calls)
-        if number not in ended
-        and (program.call_segments.get(call.step) not in program.undo_of or number in pending)
+        if number not in ended and (call.step not in program.registrations or number in pending)
     ]
     found.origin_events, found.timers_left = (
         min(history.origin_events, len(events)),

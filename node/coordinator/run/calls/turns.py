@@ -57,7 +57,7 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         return "the runner reported a turn that does not match the history of the function"
     has_work = history.running or history.to_reopen or turn.received < len(history.events)
     if not turn.outcome and not has_work:
-        has_work = any(program.call_segments[step] not in program.undo_of for step, _, _ in turn.calls)
+        has_work = any(step not in program.registrations for step, _, _ in turn.calls)
     if not (has_work or (turn.outcome and not history.outcome)):
         return "the runner reported a turn after which the function cannot continue"
     return None
@@ -81,6 +81,10 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         excess = first + len(turn.calls) - calls_max(t.state)
         if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
             history.size += size
+            for index, (step, _, after) in enumerate(turn.calls):  # Earlier writes may need these.
+                if step in program.registrations and after > history.origin_events:
+                    t.retain_payloads(x, spawn.items[index])
+                    _register(t, x, step, first + index, spawn.items[index])
             fail_for_history(t, x, program, history, turn.calls[-max(excess, 1) :][0][1])
             return
         history.size += size
@@ -96,6 +100,11 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         _start_call(t, x, program, history, number)
     attempt.stage = Stage.LOOP
     continue_function(t, x, program, history, attempt)
+
+
+def _register(t: Transition, x: Execution, step: str, number: int, item: bytes) -> None:
+    entry = Compensation(step, (number,), 0, item=with_outer(item, None))
+    add_compensation(t, x, place_key(step, entry.path), entry)
 
 
 def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spawn, turn: Turn) -> None:
@@ -129,12 +138,12 @@ def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHi
 
 
 def _start_call(t: Transition, x: Execution, program: Program, history: CallHistory, number: int) -> None:
-    """Open a scope in which only the call's own step runs. A step with `undo` only registers its compensation."""
+    """Open a scope in which only the call's own step runs, or register its compensation."""
     call, body, path = history.calls[number], program.call_body, (number,)
     segment, item = program.call_segments[call.step], with_outer(call.item, None)
-    if segment in program.undo_of:
+    if call.step in program.registrations:
         if call.after > history.origin_events:
-            add_compensation(t, x, place_key(call.step, path), Compensation(call.step, path, 0, item=item))
+            _register(t, x, call.step, number, call.item)
         return
     if call.cancelled_after != NEVER:
         add_event(t, x, history, EventKind.STOPPED, number)

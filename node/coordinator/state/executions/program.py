@@ -124,6 +124,7 @@ class Program:
         "queues",
         "races",
         "rates",
+        "registrations",
         "reminders",
         "resources",
         "restarts",
@@ -217,6 +218,12 @@ class Program:
         self.call_segments: Final = {
             plan.step_ids[each.steps[0]]: each.index for each in plan.segments if each.scope == self.call_body
         }
+        self.registrations: Final = frozenset(
+            id
+            for id, at in self.call_segments.items()
+            if at in self.undo_of and plan.step_types[plan.segments[at].steps[0]] == "set"
+        )
+        """The IDs of the calls that only register a compensation, and so need no task and cause no event."""
         self.has_cleanup: Final = bool(self.handlers or self.races or self.restarts or self.call_segments)
         self.exhausted: Final = tuple(map(self._on_exhausted, plan.segments))
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)

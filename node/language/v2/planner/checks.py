@@ -87,10 +87,11 @@ def check_calls(graph: StepGraph) -> None:
         return
     called = {edge.target for edge in graph.flows if (edge.source, edge.handle) == (code.id, CALL_PORT)}
     for step in graph.steps.values():
+        read = {name for expression in getattr(step.data, "expressions", ()) for name in expression.nodes}
         is_extra = step is not code and (
             is_code_step(step) or not (step.id in called or step.id in graph.handlers)
         )
-        if is_extra or any(expression.nodes for expression in getattr(step.data, "expressions", ())):
+        if is_extra or read - {graph.handlers.get(step.id)}:
             text = (
                 f"the function {code.id!r} decides which steps run, so every other step must be on its call port, and "
                 "read only `item`; to use a function in a graph, call it with a sub_workflow step"

@@ -233,7 +233,7 @@ class FunctionFork:
         return format_step_in_round((self.history.calls[number].step, (number,)))
 
     def _is_undo(self, call: Call) -> bool:
-        return self._program.call_segments.get(call.step) in self._program.undo_of
+        return call.step in self._program.registrations
 
     def _type(self, call: Call) -> str:
         segment = self._program.call_segments.get(call.step)
