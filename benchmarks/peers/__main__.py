@@ -2,6 +2,7 @@
 
     python -m benchmarks.peers      everything, about 35 minutes
     python -m benchmarks.peers --only thaiyyal,restate --seconds 3 --rounds 1
+    python -m benchmarks.peers --code      W2 and W3 as workflow functions, against Restate and DBOS
 
 The peers are first installed into build/peers. Repeat the same command to resume an interrupted run. The table is also
 written to build/peers/table.md and, with --docs, to docs/concepts/comparison.md.
@@ -19,12 +20,14 @@ import os
 import shutil
 import signal
 import tempfile
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
 import uvloop
 
+from benchmarks.harness.code_workloads import CODE_WORKLOADS
 from benchmarks.harness.load_client import UnexpectedResponse
 from benchmarks.harness.node_source import VARIABLE, built_file, chosen_file, python_of_nodes
 from benchmarks.harness.node_under_test import NodeFailed
@@ -120,9 +123,19 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5.0, help="of load for each workload")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--docs", action="store_true", help=f"write the table into {DOCS} too")
+    parser.add_argument(
+        "--code", action="store_true", help="compare workflow functions with Restate and DBOS"
+    )
     chosen = parser.parse_args()
+    if chosen.code and (chosen.only or chosen.docs):
+        parser.error("--code cannot be combined with --only or --docs")
     wanted = chosen.only.split(",") if chosen.only else [""]
     systems = [system for name, system in SYSTEMS.items() if name.startswith(tuple(wanted))]
+    if chosen.code:
+        others = [SYSTEMS[name] for name in ("restate", "restate-sent", "restate-3", "dbos")]
+        systems = thaiyyal_node.CODE_SYSTEMS + [
+            replace(each, calls={name: each.calls[name] for name in CODE_WORKLOADS}) for each in others
+        ]
     if not systems:
         parser.error(f"--only knows {', '.join(SYSTEMS)}")
     settings = {
@@ -132,7 +145,7 @@ def main() -> None:
         "commit": machine()["commit"],
     }
     install(DIRECTORY)
-    if chosen_file() is None and any(system in thaiyyal_node.SYSTEMS for system in systems):
+    if chosen_file() is None and any(system.name.startswith("thaiyyal") for system in systems):
         os.environ[VARIABLE] = str(built_file(Path("build/single-file")))
     settings["python_of_nodes"] = python_of_nodes()
     try:

@@ -73,7 +73,7 @@ SYSTEMS = [
         nodes=3,
     ),
 ]
-SYSTEMS += [
+CODE_SYSTEMS = [
     replace(
         each,
         name=each.name.replace("thaiyyal", "thaiyyal-code"),

@@ -58,7 +58,7 @@ def test_every_released_feature_level_has_a_sample():
     assert LEVEL - max(RELEASED) in (0, 1)
 
 
-@pytest.mark.parametrize("level", LEVELS)
+@pytest.mark.parametrize("level", LEVELS if IS_SOAK else [*RELEASED, 8])
 def test_a_data_directory_opens_and_its_work_continues(tmp_path, level):
     expected = samples.unpack(level, tmp_path)
     assert expected["commit"] == versions()[level].commit

@@ -14,7 +14,9 @@ from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
 from thaiyyal.api.cost import as_json
 
-NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
+# The leader's clock has a resolution of one millisecond, so a faster task may occupy no time and get no line.
+SLOW_SUM = {"expression": "sum(map(range(0, 10000), n => n * n))"}
+WORKFLOW = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": SLOW_SUM}]}
 SPOT = {"labels": {"price": "low"}, "per_hour": 2, "parts": {"cpu": 1}, "valid_from": date(2020, 1, 2)}
 PRICES = {
     "currency": "EUR",
@@ -33,7 +35,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmbeddedNode]:
 def client(served: EmbeddedNode) -> Iterator[SyncClient]:
     with served.client() as client:
         client.cost.set_prices(PRICES)
-        client.register_workflow(NUMBER, workflow_id="order")
+        client.register_workflow(WORKFLOW, workflow_id="order")
         client.run(workflow_id="order")
         yield client
 
