@@ -29,4 +29,4 @@ async def deploy_code(node: Node) -> None:
             await client.packages.add([wheel], name=_PACKAGE)
         described = (await client.packages.get(_PACKAGE)).described or {}
         for each in described["workflows"].values():
-            await client.register_workflow(each["definition"])
+            await client.register_workflow(each["definition"] | {"packages": {_PACKAGE: "1"}})
