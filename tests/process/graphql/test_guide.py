@@ -68,14 +68,18 @@ def test_the_examples_do_what_the_page_says(tmp_path: Path) -> None:
             return json.loads(ran.stdout[[*re.finditer(r"^\{", ran.stdout, re.M)][-1].start() :])
 
         first, by_curl, trusted = [text for kind, _, text in BLOCKS if kind == "bash"]
+        execution = last_answer(first)["data"]["executions"]["edges"][0]["node"]["id"]
+        eventually(  # Workers send log lines in the background.
+            lambda: running.request("GET", f"/v1/executions/{execution}/logs")["lines"], what="the log line"
+        )
         answer = last_answer(first)
         assert is_like(answer, json.loads(here["answer"])), json.dumps(answer)
         assert last_answer(by_curl)["data"]["members"][0]["vote"] == "LEADER"
         assert is_like(last_answer(trusted), json.loads(here["answer"]))
 
         async def followed(operation: str) -> list[Any]:
-            id = answer["data"]["executions"]["edges"][0]["node"]["id"]
-            body = {"query": here["events.graphql"], "operationName": operation, "variables": {"id": id}}
+            variables = {"id": execution}
+            body = {"query": here["events.graphql"], "operationName": operation, "variables": variables}
             async with (
                 aiohttp.ClientSession() as http,
                 RawGraphQLClient(http, running).stream(body) as stream,

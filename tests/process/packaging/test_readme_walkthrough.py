@@ -139,7 +139,7 @@ def test_a_new_user_can_follow_the_readme(
         assert [process.poll() for process, _ in user.devs] == [None, None]
 
         user.type("thaiyyal-node plan --check")
-        user.type(re.search(r"Run the tests: `(.*)`", (user.folder / "README.md").read_text())[1])
+        user.type(re.search(r"of the steps with `(.*)`", (user.folder / "README.md").read_text())[1])
         assert len(json.loads(user.type("thaiyyal-node cluster members --json"))) == 3
 
         # The deployed project does not depend on the node that received it.
