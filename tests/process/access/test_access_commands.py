@@ -112,9 +112,10 @@ def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
         with running_cluster(directory / "nodes", voters=3, workers=1, options=options) as cluster:
             office = Office(cluster, issuer, directory)
             office.write_payout("1")
-            assert office.types("art", "workflows register payout.json").status == 0
+            # The set-up uses a voter, because the worker would cache the state without rules for 5 s.
+            assert office.types("art", "workflows register payout.json", "v0").status == 0
             (directory / "shop.cedar").write_text(RULES)
-            assert office.types("ada", "access rules put shop.cedar").status == 0
+            assert office.types("ada", "access rules put shop.cedar", "v0").status == 0
             worker, why = cluster.nodes["w0"], "/v1/access/why?permission=workflows:write&workflow=payout"
             eventually(lambda: worker.request("GET", why)["answer"] == "held", timeout_s=15, what="the rules")
             yield office

@@ -309,13 +309,17 @@ async def test_no_route_reveals_or_changes_the_data_of_another_tenant(served: No
 EXAMPLES = 10 if os.environ.get("THAIYYAL_SOAK") == "1" else 3
 
 
+# Schemathesis repeats each successful request with a wrong token, and a node allows 20 failed logins per second.
+ONE_EXAMPLE = ["--phases=fuzzing", "--max-examples=1", "--rate-limit=45/s"]
+
+
 @pytest.mark.parametrize(
     ("role", "tenant", "phases"),
     [
         ("admin", "*", ["--phases=coverage,fuzzing", f"--max-examples={EXAMPLES}"]),
-        ("author", "shop", ["--phases=fuzzing", "--max-examples=1"]),
-        ("operator", "shop", ["--phases=fuzzing", "--max-examples=1"]),
-        ("viewer", "shop", ["--phases=fuzzing", "--max-examples=1"]),
+        ("author", "shop", ONE_EXAMPLE),
+        ("operator", "shop", ONE_EXAMPLE),
+        ("viewer", "shop", ONE_EXAMPLE),
     ],
 )
 @pytest.mark.timeout(510)
