@@ -77,6 +77,8 @@ def box(what: Locator) -> dict[str, float]:
 
 
 def middle(edge: Locator) -> tuple[float, float]:
+    # "Fit view" takes effect in a later frame.
+    edge.evaluate("async () => { for (let n = 0; n < 3; n++) await new Promise(requestAnimationFrame) }")
     found = edge.bounding_box()
     assert found
     return found["x"] + found["width"] / 2, found["y"] + found["height"] / 2

@@ -10,6 +10,8 @@ import { bytes } from "../format"
 import { type LocalDraft, trimHistory, type DraftSummary, type LocalDraftStore } from "./localDraftStore"
 
 export const DRAFT_BYTES_MAX = 1024 * 1024
+/** The code of the problem that a call throws while the owner of the drafts is not logged in. */
+export const OTHER_USER = "other_user"
 const HISTORY_OVERHEAD_BYTES = 1000 // the JSON around the history entries
 const REVISIONS_MAX = 20
 const DEBOUNCE_MS = 2000 // after the last change
@@ -181,6 +183,7 @@ export class DraftSync {
         if (localStore.head(id)) this.scheduleUpload(localStore.move(id), 0)
         return
       }
+      if (problem.code === OTHER_USER) return // `reconcile` uploads the draft when its owner is back
       const isUnreachable = problem.isPassing && problem.status !== 429 && problem.status !== 507
       upload.failure = isUnreachable ? "the cluster is unreachable. Retrying…" : `${problem.message}.`
       upload.notBefore =

@@ -6,7 +6,7 @@ import { fromJson } from "../json"
 import { useQuery } from "../live"
 import { href } from "../route"
 import { usePermission, useSession } from "../session"
-import { type DraftApiCall, DraftSync, type DraftListing } from "./draftSync"
+import { type DraftApiCall, DraftSync, type DraftListing, OTHER_USER } from "./draftSync"
 import { type DraftSummary, LocalDraftStore } from "./localDraftStore"
 
 const REQUEST_TIMEOUT_MS = 60_000 // requests are queued, so a slow one blocks the next
@@ -32,7 +32,7 @@ export function createDraftApiCall(owner: string): DraftApiCall {
   return async <T>(method: string, path: string, body?: string) => {
     const now = caller()
     if (now !== verifiedCaller && ownerOf(await get("/v1/whoami")) !== owner)
-      throw new Problem(403, "forbidden", "a different user is logged in")
+      throw new Problem(403, OTHER_USER, "a different user is logged in")
     verifiedCaller = now
     const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
     const headers = body ? { "Content-Type": "application/json" } : undefined

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest"
 import { Problem } from "../../../api"
-import { type DraftApiCall, DraftSync } from "../../../drafts/draftSync"
+import { type DraftApiCall, DraftSync, OTHER_USER } from "../../../drafts/draftSync"
 import { LocalDraftStore } from "../../../drafts/localDraftStore"
 import { toEditorStep } from "../editorGraph"
 import { createHistory, recordChange, redoChange, undoChange } from "../editHistory"
@@ -15,10 +15,11 @@ const advanceTime = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 class FakeCluster {
   rows = new Map<string, { revision: string; [field: string]: unknown } | null>()
   puts = 0
-  failure?: "away" | "responses are lost" | "full"
+  failure?: "away" | "responses are lost" | "full" | "other user"
 
   call = (async (method, path, body) => {
     if (this.failure === "away") throw new Problem(0, "unreachable", "")
+    if (this.failure === "other user") throw new Problem(403, OTHER_USER, "a different user is logged in")
     const [, id, revisions] = /^\/v1\/drafts\/?(\w*)(?:\?revisions=(.*))?$/.exec(path)!
     const rows = [...this.rows]
     if (!id)
@@ -254,4 +255,15 @@ test("exceeding the cluster's quota is reported, and rarely retried", async () =
   await advanceTime(3000)
   expect(other.draftServices.sync.failure(other.id)).toContain("up to 1 MiB")
   expect([other.draftServices.localStore.isStored(other.id), cluster.puts]).toEqual([true, 7])
+})
+
+test("a draft is uploaded as soon as its owner has logged in again", async () => {
+  const { cluster, tab } = await setUpDraft("")
+  cluster.failure = "other user"
+  addStep(tab, "a")
+  await advanceTime(3000)
+  cluster.failure = undefined
+  await reconcile(tab)
+  await advanceTime(100)
+  expect([cluster.draftStepIds, tab.draftServices.sync.failure(tab.id)]).toEqual([["a"], undefined])
 })
