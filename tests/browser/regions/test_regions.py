@@ -53,6 +53,7 @@ def test_regions_are_shown_drained_and_drilled_and_a_witness_is_added(browser: A
 
         page.get_by_role("button", name="Add a node…").click()
         page.get_by_role("button", name="Close").click()
+        expect(page.locator("dialog")).to_have_count(0)  # Closing the dialog removes `add` from the URL.
         page.goto("/#/cluster?add=1")
         page.get_by_label("Role").select_option(label="Witness: only votes, in a third region")
         page.get_by_role("dialog").get_by_label("Region").fill("sa-east")

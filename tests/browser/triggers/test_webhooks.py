@@ -246,7 +246,7 @@ def test_a_delivery_is_resent_after_a_warning_about_its_writes(page: Page, clien
             "data": {"method": "POST", "url": sink.url("pay"), "body": {}},
         }
         client.register_workflow(ECHO | {"nodes": [charge]}, workflow_id="pay")
-        assert call(open_webhook(page, client, "paid", workflow="pay"), {"note": MARKUP}) == 202
+        assert call(open_webhook(page, client, "resent", workflow="pay"), {"note": MARKUP}) == 202
         deliveries = rows(page, "Recent deliveries")
         expect(deliveries).to_contain_text(["completed"])
         deliveries.get_by_role("button").first.click()

@@ -42,7 +42,7 @@ def source(body):
 
 
 class _Driver(CodeDriver):
-    """Also does what the leader does in a migration of the root execution."""
+    """A driver that also migrates the root execution, as the leader does."""
 
     def signal(self, name, payload=None, *, id=ROOT):
         return self.apply(c.Signal(id, name, value(payload), migrations=times_migrated(self.executions[id])))

@@ -217,7 +217,8 @@ class TenantScenario:
         for name in ("a", "b", "c", "gone"):
             do("putSavedQuery", name=name, sql="select count(*) from steps", about="how many")
             do("putDashboard", name=name, panels=[{"title": "Steps", "query": name, "show": "number"}])
-            do("putGoal", name=name, workflow="double", share=0.5, within_s=3600)
+            # The number of executions of `double` varies, because a backfill starts some in the background.
+            do("putGoal", name=name, workflow="loop", share=0.5, within_s=3600)
         for kind in ("Dashboard", "SavedQuery", "Goal"):
             do(f"delete{kind}", name="gone")
         for name in ("a", "gone"):
