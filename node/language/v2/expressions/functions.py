@@ -190,7 +190,7 @@ def _call(
             if error.position is not None:
                 raise
             raise type(error)(f"{name}: {error.reason}", position) from None
-        except (ArithmeticError, MemoryError, ValueError) as error:
+        except (ArithmeticError, ValueError) as error:
             raise ExpressionError(f"{name} has no result: {error}", position) from error
 
     return run

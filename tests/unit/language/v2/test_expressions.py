@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from node.language.v2.expressions import closures
-from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.expressions.functions import FUNCTIONS, FunctionSpec
 from node.language.v2.expressions.grammar import DEPTH_MAX, TEXT_MAX, compile_expression
 from node.language.v2.expressions.scope import (
     ExpressionError,
@@ -237,6 +237,12 @@ def test_a_missing_name_falls_back_without_scanning_all_data(
 
     monkeypatch.setattr(closures, "get_close_matches", None)
     assert evaluate("inputs.factor ?? factor ?? 1", inputs={"rows": Unread()}) == 1.0
+
+
+def test_running_out_of_memory_is_not_an_error_in_the_expression(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(FUNCTIONS, "allocate", FunctionSpec(0, 0, lambda: bytes(2**60), ""))
+    with pytest.raises(MemoryError):
+        evaluate("map([1], x => allocate())")
 
 
 def test_a_condition_must_be_true_or_false() -> None:
