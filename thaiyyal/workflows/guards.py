@@ -143,11 +143,12 @@ class Guards:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._timer is not None:
+        outer_timer, self._timer = self._timer, None
+        if outer_timer is not None:
             signal.setitimer(signal.ITIMER_REAL, 0)
             _set_handler(_ALARM, 0 if self._handler is None else self._handler)
-            if self._timer[0]:
-                signal.setitimer(signal.ITIMER_REAL, *self._timer)
+            if outer_timer[0]:
+                signal.setitimer(signal.ITIMER_REAL, *outer_timer)
         for names, originals in self._originals:
             names.update(originals)
         sys.set_asyncgen_hooks(*self._generator_hooks)
@@ -160,6 +161,8 @@ class Guards:
             self._loop.create_task(generator.aclose())
 
     def _check(self, _: int, frame: FrameType | None) -> None:
+        if self._timer is None:  # A signal that was pending at the exit must not start the timer again.
+            return
         now = time.thread_time(), _monotonic()
         since = self._since = self._since or now
         is_busy = now[0] - since[0] > busy_s_max

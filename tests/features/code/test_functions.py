@@ -2,6 +2,7 @@
 
 import gc
 import re
+import signal
 
 import pytest
 
@@ -11,6 +12,8 @@ from tests.support.rigs.code_rig import CodeDriver
 from thaiyyal.workflows import guards, registered, stored_values
 from thaiyyal.workflows.definition import definition_of
 from thaiyyal.workflows.errors import WorkflowInvalid
+from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.function_run import FunctionRun
 
 
 def main_with(*lines, before=""):
@@ -188,13 +191,34 @@ def test_a_mistake_at_run_time_fails_the_execution_with_its_line(drive, line, co
 
 @pytest.mark.parametrize("line", ["while True: pass", "while True: await asyncio.sleep(0)"])
 def test_a_function_that_never_yields_is_interrupted(load, monkeypatch, line):
-    monkeypatch.setattr(guards, "busy_s_max", 0.01)
+    module = load(main_with("lower_limit()", line))
+    # The low limit applies only to the loop. Starting the function, or collecting its garbage, can take longer.
+    module.lower_limit = lambda: monkeypatch.setattr(guards, "busy_s_max", 0.01)
     monkeypatch.setattr(guards, "_CHECK_EVERY_S", 0.01)
-    load(main_with(line))
+    discard = FunctionRun.discard
+    monkeypatch.setattr(FunctionRun, "discard", lambda run: (monkeypatch.undo(), discard(run)))
     d = CodeDriver()
     d.begin()
     d.run()
-    assert (d.root.error.code, d.root.error.message.partition(": ")[0]) == ("function_stuck", "shop.py:10")
+    assert (d.root.error.code, d.root.error.message.partition(": ")[0]) == ("function_stuck", "shop.py:11")
+
+
+def test_a_late_timer_signal_does_not_start_the_timer_again(monkeypatch):
+    """A timer that outlives the guards would kill the process, with the functions of other executions."""
+    delays = []
+
+    def set_timer(_, delay, interval=0):
+        delays.append(delay)
+        if delay == 0:  # The timer has expired just before it is stopped.
+            signal.raise_signal(signal.SIGALRM)
+        return 0, 0
+
+    monkeypatch.setattr(signal, "setitimer", set_timer)
+    monkeypatch.setattr(guards, "busy_s_max", -1)
+    with guards.Guards(WorkflowLoop(None, ()), lambda *_: None):
+        pass
+    monkeypatch.undo()
+    assert delays[1:] == [0]
 
 
 def test_libraries_may_read_the_clock_and_seeded_generators_work(drive):
