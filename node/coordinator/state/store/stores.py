@@ -187,7 +187,12 @@ class Stores:
         self._recorded.extend(rows)
 
     async def recorded(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
-        """Return an owner's feature records before the line `below`, newest first."""
+        """Return an owner's feature records before the line `below`, newest first.
+
+        Raises `Unavailable` while the history has a gap, because any owner's records may be in it.
+        """
+        if self.gap is not None:
+            raise Unavailable("this node is still copying its history from another voter; try again shortly")
         waiting = self._recorded if self._job is None else self._job.recorded + self._recorded
         fresh = {row.line: row for row in waiting if row.owner == owner and row.line < below}
         written = await self.read_history(lambda history: history.records(owner, below=below, limit=limit))

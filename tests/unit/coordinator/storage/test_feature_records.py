@@ -7,6 +7,7 @@ import pytest
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.store.copies import begin_copy, install_history
 from node.coordinator.state.store.stores import Stores
+from node.errors import Unavailable
 from tests.unit.coordinator.storage.test_history_copy import copy_all, open_target_stores, source
 
 
@@ -47,6 +48,8 @@ async def test_a_new_voter_copies_records_with_executions_and_keeps_newer_ones(t
             stores.add_recorded([line(2, at=origin.machine.now + 5.0, row=b"ended since")])
             stores.begin(state, index + 1, 1)
             await stores.finish(state)
+            with pytest.raises(Unavailable, match="still copying its history"):
+                await lines(stores)  # A backfill would repeat the runs that are missing from a partial log.
             await copy_all(stores, origin)
             assert await lines(stores) == [(40, b"x"), (30, b"x"), (20, b"ended since"), (10, b"x")]
 
