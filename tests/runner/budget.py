@@ -2,11 +2,13 @@
 
 Machines differ in speed, so budgets and recorded times are in *reference seconds*: CPU seconds on a machine that runs
 the calibration loop in `REFERENCE_LOOP_S`. The loop runs between the test files, under the same load as the tests.
+The loop does not measure the cost of memory and system calls, so `calibrated` corrects the times for that.
 """
 
 from __future__ import annotations
 
 import json
+import statistics
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,6 +17,10 @@ from typing import Final
 RECORDED: Final = Path(__file__).resolve().parents[1] / "data/cpu_times.json"
 REFERENCE_LOOP_S: Final = 0.0035
 FILES_NAMED_MAX: Final = 10
+MEASURABLE_S: Final = 0.5
+SAMPLES_MIN: Final = 3
+CORRECTION_MAX: Final = 2.5
+"""Unchanged tests have needed up to 2.2 times their recorded time. A larger factor counts as a regression."""
 
 
 def slowdown(rounds: int = 1) -> float:
@@ -36,6 +42,17 @@ def record(suite: str, cpu_s: Mapping[str, float]) -> None:
     """Replace the recorded times of one suite."""
     times = recorded() | {suite: {file: round(seconds, 1) for file, seconds in cpu_s.items()}}
     RECORDED.write_text(json.dumps(times, indent=1, sort_keys=True) + "\n")
+
+
+def calibrated(cpu_s: Mapping[str, float], *, before: Mapping[str, float]) -> dict[str, float]:
+    """Divide the times by the factor by which the median file exceeds its recorded time.
+
+    Most files do not change between recordings, so that factor describes the machine. New files, and files that grew
+    more than the others, still count. Growth that is equal in all files counts only above `CORRECTION_MAX`.
+    """
+    ratios = [cpu_s[file] / before[file] for file in cpu_s if before.get(file, 0) >= MEASURABLE_S]
+    factor = min(max(statistics.median(ratios), 1), CORRECTION_MAX) if len(ratios) >= SAMPLES_MIN else 1
+    return {file: seconds / factor for file, seconds in cpu_s.items()}
 
 
 def overrun(cpu_s: Mapping[str, float], *, budget_s: float, before: Mapping[str, float]) -> str | None:

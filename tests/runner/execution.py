@@ -71,6 +71,7 @@ class Runner:
         for command in () if result.is_cut_short else suite.commands:
             self._run_command(suite, command, result)
         before = budget.recorded().get(suite.name, {})
+        result.cpu_s = budget.calibrated(result.cpu_s, before=before)
         if suite.cpu_budget_s and (
             message := budget.overrun(result.cpu_s, budget_s=suite.cpu_budget_s, before=before)
         ):

@@ -138,6 +138,21 @@ def test_an_overrun_names_the_files_that_grew():
     assert re.findall(r"\w+\.py", budget.overrun(now, budget_s=59, before=before)) == ["grown.py", "new.py"]
 
 
+@pytest.mark.parametrize(
+    ("now", "total_s"),
+    [
+        pytest.param({"a": 20, "b": 4, "c": 6}, 15, id="a slower machine"),
+        pytest.param({"a": 60, "b": 4, "c": 6, "new": 8}, 39, id="growth on a slower machine"),
+        pytest.param({"a": 50, "b": 10, "c": 15}, 30, id="all files are five times as slow"),
+        pytest.param({"a": 5, "b": 1, "c": 1.5}, 7.5, id="a faster machine"),
+        pytest.param({"a": 20, "tiny": 1, "new": 2}, 23, id="too few samples"),
+    ],
+)
+def test_calibration_removes_the_effect_of_the_machine_but_not_the_growth_of_a_file(now, total_s):
+    before = {"a": 10, "b": 2, "c": 3, "tiny": 0.1}
+    assert sum(budget.calibrated(now, before=before).values()) == total_s
+
+
 def chosen(shards, *, seconds, commit_count=0, changed=()):
     ran = []
     for shard in rotation.choose(
