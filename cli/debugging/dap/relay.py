@@ -30,6 +30,7 @@ _HIDDEN_MODULES: Final = ("cli", "node", "thaiyyal", "asyncio", "runpy", "__main
 _UNSUPPORTED: Final = {"supportsStepBack": False, "supportsRestartRequest": False}
 _WORKFLOW_SUFFIXES: Final = (".json", ".yaml", ".yml")
 _DEBUGPY_FILTERS: Final = ("raised", "uncaught", "userUnhandled")
+_RESUME_COMMANDS: Final = ("continue", "next", "stepIn", "stepOut")
 
 
 class DebugpyRelay:
@@ -177,7 +178,11 @@ class DebugpyRelay:
 
     def _end(self) -> None:
         while self._waiting:
-            self._settle(self._waiting.popitem()[1], {"success": False, "message": "the function has ended"})
+            _, waiting = self._waiting.popitem()
+            if isinstance(waiting, DapRequest) and waiting.command in _RESUME_COMMANDS:
+                waiting.succeed()  # The resumed function ended before debugpy sent its response.
+            else:
+                self._settle(waiting, {"success": False, "message": "the function has ended"})
         if not self._has_ended:
             self._has_ended = True
             self._editor.event("terminated")
