@@ -36,14 +36,15 @@ def rig(tmp_path_factory):
     key.touch(0o600)
     key.write_text(new_key_text(os.urandom(32)))
     steps = ("--slots", "1", "--load", "tests.process.partitions.residency_steps")
+    home_after = ("--home-after", "5")  # Every node needs it, because only the leader's value applies.
     with regions(
         tmp_path_factory.mktemp("regions"),
         round_trips_ms=(80.0, 80.0, 80.0),
         witness=False,
-        options=("--home-after", "5", "--master-key-file", str(key)),
+        options=(*home_after, "--master-key-file", str(key)),
         step_options=steps,
     ) as rig:
-        rig.join("eu-west")
+        rig.join("eu-west", *home_after)
         eventually(lambda: rig.nodes.view()["members_up"] == 6, timeout_s=30)
         for body in (
             {"name": "eu", "within": ["eu-west"]},
