@@ -18,7 +18,9 @@ RECORDED: Final = Path(__file__).resolve().parents[1] / "data/cpu_times.json"
 REFERENCE_LOOP_S: Final = 0.0035
 FILES_NAMED_MAX: Final = 10
 MEASURABLE_S: Final = 0.5
+"""Files with a shorter recorded time are too noisy to use for calibration."""
 SAMPLES_MIN: Final = 3
+"""A suite with fewer measurable files is not calibrated, because one file would decide the median."""
 CORRECTION_MAX: Final = 2.5
 """Unchanged tests have needed up to 2.2 times their recorded time. A larger factor counts as a regression."""
 
@@ -48,7 +50,8 @@ def calibrated(cpu_s: Mapping[str, float], *, before: Mapping[str, float]) -> di
     """Divide the times by the factor by which the median file exceeds its recorded time.
 
     Most files do not change between recordings, so that factor describes the machine. New files, and files that grew
-    more than the others, still count. Growth that is equal in all files counts only above `CORRECTION_MAX`.
+    more than the others, still raise the total. If all files slow down equally, the total rises only once the slowdown
+    exceeds `CORRECTION_MAX`.
     """
     ratios = [cpu_s[file] / before[file] for file in cpu_s if before.get(file, 0) >= MEASURABLE_S]
     factor = min(max(statistics.median(ratios), 1), CORRECTION_MAX) if len(ratios) >= SAMPLES_MIN else 1
