@@ -133,3 +133,6 @@ LEVEL_0_23: Final = 20
 """All formats and rules that version 0.23 adds."""
 PARTIAL_MASKS_LEVEL: Final = 20
 """Texts are masked in parts."""
+
+LEVEL_0_24: Final = 21
+"""All formats and rules that version 0.24 adds."""

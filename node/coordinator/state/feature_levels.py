@@ -20,7 +20,7 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.feature_levels import BASE_LEVEL
 
-LEVEL: Final = 20
+LEVEL: Final = 21
 """The highest feature level that any field or rule requires. node/feature_levels.py describes each level."""
 
 
