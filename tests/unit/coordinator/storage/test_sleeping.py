@@ -21,6 +21,7 @@ from node.coordinator.state.store.retention_exemptions import RetentionExemption
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
 from node.errors import Overloaded, StorageFull, Unavailable
+from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.analytics.slos.status import SloCountRequest, count_overdue
 from node.features.workflows.migrations.preparation import pending_executions
@@ -97,7 +98,7 @@ async def test_only_executions_with_distant_waits_leave_memory_and_a_restart_doe
 
 
 async def test_nothing_sleeps_while_an_older_release_may_read_the_store(tmp_path):
-    replica = Replica(tmp_path, LEVEL - 1)
+    replica = Replica(tmp_path, LEVEL_0_23 - 1)
     replica.wait("x")
     await replica.flush()
     assert replica.sql("SELECT id FROM sleeping") == []
