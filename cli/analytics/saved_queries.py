@@ -32,7 +32,7 @@ from cli.analytics.sql import (
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import print_source_warnings, read_object
+from cli.common.files import read_object
 from cli.common.options import InputPairs, complete_file_path, json_option, node_option
 from cli.ui.output import (
     age_text,
@@ -179,7 +179,6 @@ def put_dashboard_command(name: str, file: str, addresses: list[str], as_json: b
       thaiyyal-node analytics dashboards set weekly weekly.yaml
     """
     source = read_object(file, "a dashboard is an object with `panels`")
-    print_source_warnings(file, source)
     given = source.value
     for field in given:
         if field not in (*_FIELDS, *_SERVER_FIELDS):

@@ -75,14 +75,6 @@ def read_object(path: str, expected: str) -> WorkflowSource:
     return source
 
 
-def print_source_warnings(path: str, source: WorkflowSource) -> None:
-    """Print warnings on standard error about values that may not have been parsed as the author intended."""
-    for warning in source.warnings:
-        click.echo(
-            f"{path}:{warning.position.line}:{warning.position.column}: warning: {warning.message}", err=True
-        )
-
-
 def parse_argument(text: str) -> ParsedArgument:
     """Parse an argument as JSON, or keep it as text if it is not JSON.
 
@@ -129,9 +121,7 @@ def _value_in(path: str) -> ParsedArgument:
     text = read_text(path)
     form = _FORMS.get(Path(path).suffix.lower())
     if form is not None:
-        source = _read(path, text, form)
-        print_source_warnings(path, source)
-        return ParsedArgument(source.value, text)
+        return ParsedArgument(_read(path, text, form).value, text)
     return ParsedArgument(json_or_text(text), text)
 
 

@@ -12,7 +12,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cli.common import exits
-from cli.common.files import file_value, parse_argument, print_source_warnings, read_object
+from cli.common.files import file_value, parse_argument, read_object
 from cli.project.layout import find_project
 from cli.ui.hints import NODE_OPTION_KEY
 from node.request_times import duration_s
@@ -139,7 +139,6 @@ def parse_pairs(
     for value in values:
         if value.startswith("@"):
             source = read_object(value[1:], "inputs are a JSON object")
-            print_source_warnings(value[1:], source)
             many |= source.value
             continue
         name, equals, text = value.partition("=")

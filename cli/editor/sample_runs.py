@@ -10,7 +10,7 @@ import click
 from rich.text import Text
 
 from cli.common import exits
-from cli.common.files import print_source_warnings, read_object
+from cli.common.files import read_object
 from cli.ui.output import abbreviate_list, note, one_line, out_console, plain_table, print_json, value_text
 from thaiyyal import files
 from thaiyyal.api.editor.test_runs import SampleVerdict, parse_verdict
@@ -21,7 +21,6 @@ _STEPS_SHOWN: Final = 60
 def read_sample_file(path: str) -> dict[str, Any]:
     """Read a sample file. Anything but an object ends the command."""
     source = read_object(path, "a sample is a JSON object")
-    print_source_warnings(path, source)
     return dict(source.value)
 
 

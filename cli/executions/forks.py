@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from cli.common.approval_options import change_request_options
-from cli.common.files import json_value, print_source_warnings, read_workflow_file
+from cli.common.files import json_value, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.options import Command, complete_file_path, option_group, parse_pairs, yes_option
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
@@ -145,7 +145,6 @@ def _options(arguments: ForkArguments) -> ForkOptions:
     workflow = None
     if arguments.workflow is not None:
         source = read_workflow_file(arguments.workflow)
-        print_source_warnings(arguments.workflow, source)
         workflow = source.json
     return ForkOptions(
         at=arguments.at,

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import click
 
 from cli.common import exits
-from cli.common.files import InvalidDocumentFile, file_bytes_max, print_source_warnings, read_bytes, text_of
+from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, text_of
 from cli.ui.output import abbreviate_list, note, one_line, strip_control_chars
 from cli.workflows.definition_files import check_workflow, form_of
 from cli.workflows.folder_files import file_names, id_of
@@ -96,7 +96,6 @@ def _source_of(name: str, content: bytes) -> WorkflowSource:
     except SourceInvalid as error:
         raise InvalidDocumentFile(name, error.message, error.position) from None
     check_workflow(name, source)
-    print_source_warnings(name, source)
     return source
 
 

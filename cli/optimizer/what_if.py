@@ -16,7 +16,7 @@ from cli.analytics.formatting import (
     seconds_text,
     share_text,
 )
-from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.files import read_workflow_file
 from cli.common.options import DurationParam, complete_file_path, json_option, node_option
 from cli.optimizer.common import NUMBER, call_optimizer, workflow_argument
 from cli.optimizer.output import print_labeled
@@ -97,7 +97,6 @@ def what_if_command(
 def _definition(file: str) -> str:
     source = read_workflow_file(file)
     check_workflow(file, source)
-    print_source_warnings(file, source)
     return source.json
 
 

@@ -15,7 +15,7 @@ from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from cli.common import exits
-from cli.common.files import print_source_warnings, read_object, read_text
+from cli.common.files import read_object, read_text
 from cli.project.code_workflows import add_code_workflows
 from cli.project.config import ProjectConfig, read_config, unknown_key_message
 from cli.project.layout import Project, document_files
@@ -115,12 +115,6 @@ class ProjectFiles:
     def problems(self) -> list[str]:
         """All problems that were found so far. Planning adds those that depend on the cluster."""
         return [*self.config.problems, *self.other_problems, *self.workflows.problems]
-
-    def print_warnings(self) -> None:
-        self.workflows.print_warnings()
-        for files in (self.calendars, self.schedules):
-            for file in files.values():
-                print_source_warnings(str(file.path), file.source)
 
 
 def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:

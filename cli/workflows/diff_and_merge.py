@@ -20,7 +20,6 @@ from cli.common import exits
 from cli.common.files import (
     InvalidDocumentFile,
     file_bytes_max,
-    print_source_warnings,
     read_bytes,
     read_workflow_file,
 )
@@ -124,7 +123,6 @@ def _side(name: str, addresses: list[str], wanted: set[str], *, is_local: bool) 
     if _is_file(name):
         source = read_workflow_file(name)
         check_workflow(name, source)
-        print_source_warnings(name, source)
         return _Side(name, parse_tree(source.json) if is_local else normalized_tree(name, source.json))
     id, pin = parse_workflow_ref(name)
     try:

@@ -18,7 +18,7 @@ from urllib.parse import unquote
 
 from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
-from cli.common.files import InvalidDocumentFile, file_bytes_max, print_source_warnings, read_bytes, read_text
+from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, read_text
 from cli.common.node_labels import with_node_labels
 from cli.project.layout import document_files, find_project
 from cli.ui.output import one_line
@@ -71,10 +71,6 @@ class WorkflowFolder:
     others: dict[str, Path] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
     invalid: set[str] = field(default_factory=set)
-
-    def print_warnings(self) -> None:
-        for file in self.files.values():
-            print_source_warnings(str(file.path), file.source)
 
 
 def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:

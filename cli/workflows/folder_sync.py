@@ -434,7 +434,6 @@ def _read(
         return project_planner(read_project(project, on), options)
     assert path is not None
     folder = read_folder(path, on)
-    folder.print_warnings()
     exit_on_problems(folder.problems)
     if folder.others:
         names = abbreviate_list(each.name for each in folder.others.values())
@@ -456,7 +455,6 @@ def project_planner(files: ProjectFiles, options: FolderSyncOptions) -> Planner:
     """Return a function that plans a project's files. Both end the command if a file is invalid."""
     from cli.project.plan import plan_project
 
-    files.print_warnings()
     exit_on_problems(files.problems)
 
     async def plan_whole_project(client: Client) -> SyncPlan:

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli.common import exits
-from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.files import read_workflow_file
 from cli.debugging.time_travel.command_parser import DebugCommandError, StepTarget, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from node.features.debugging.replay.change import MockResponse
@@ -95,7 +95,6 @@ class ChangedWorkflowFile(NamedTuple):
 def read_changed_workflow(path: str, workflow_id: str = "") -> ChangedWorkflowFile:
     """Read a workflow file. Exit the command if it is not a workflow."""
     source = read_workflow_file(path)
-    print_source_warnings(path, source)
     return ChangedWorkflowFile(path, source, workflow_id)
 
 

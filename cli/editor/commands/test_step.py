@@ -16,7 +16,7 @@ import click
 
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.files import read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.options import (
     InputPairs,
@@ -85,7 +85,6 @@ def command(
     as_json: bool,
 ) -> None:
     source = read_workflow_file(file)
-    print_source_warnings(file, source)
     inputs = apply_declared_types(pairs, source.value)
 
     async def work(client: Client) -> TestRun:

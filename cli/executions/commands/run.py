@@ -19,7 +19,7 @@ import click
 
 from cli.common import exits
 from cli.common.approval_options import run_options
-from cli.common.files import json_named_after_file, print_source_warnings, read_workflow_file
+from cli.common.files import json_named_after_file, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.options import (
     InputPairs,
@@ -180,7 +180,6 @@ def command(
         text, inputs = json_of(function.tree), apply_declared_types(pairs, function.source.value)
     elif file is not None:
         source = read_workflow_file(file)
-        print_source_warnings(file, source)
         text, inputs = json_named_after_file(file, source), apply_declared_types(pairs, source.value)
     if (local or sample_file is not None) and (business_key or on_conflict or start_at):
         raise click.UsageError(

@@ -20,7 +20,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options, run_options
-from cli.common.files import print_source_warnings, read_object
+from cli.common.files import read_object
 from cli.common.options import (
     InputPairs,
     apply_registered_types,
@@ -214,7 +214,6 @@ async def _start_problem(client: Client, definition: Mapping[str, Any]) -> str:
 
 def _read(name: str, file: str) -> WorkflowSource:
     source = read_object(file, "a schedule must be a JSON object")
-    print_source_warnings(file, source)
     if "nodes" in source.value:
         raise exits.Stop(
             f"{file} is a workflow, not a schedule. Register it with `thaiyyal-node workflows register {file}`, then "

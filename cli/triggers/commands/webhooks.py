@@ -17,7 +17,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import print_source_warnings, read_object
+from cli.common.files import read_object
 from cli.common.options import (
     InputPairs,
     apply_registered_types,
@@ -153,7 +153,6 @@ def set_command(
         if definition or pairs is not None:
             raise click.UsageError("give a FILE or options, not both: make your changes in the file")
         source = read_object(file, "a webhook must be a JSON object")
-        print_source_warnings(file, source)
         definition = source.value
         if "nodes" in definition or "when" in definition:
             kind = "workflow" if "nodes" in definition else "schedule"

@@ -196,9 +196,6 @@ def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, An
     for key in ("problems", "obstacles", "warnings", "unchecked"):
         if key in response:
             report[key] = [at(found, source.position_of(found["path"])) for found in response[key]]
-    report["warnings"][:0] = [
-        at({"path": found.path, "message": found.message}, found.position) for found in source.warnings
-    ]
     return report
 
 

@@ -16,7 +16,7 @@ from cli.access.signing_keys import read_key_or_signature
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import file_bytes_max, print_source_warnings, read_bytes, read_workflow_file
+from cli.common.files import file_bytes_max, read_bytes, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option, with_node_labels
 from cli.common.options import (
@@ -48,7 +48,6 @@ from cli.workflows.diff_and_merge import diff_command, merge_command
 from cli.workflows.folder_sync import export_command
 from cli.workflows.migrations import migrate_command, migrations_command
 from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
-from node.language.loading.source import SourceInvalid, decode_text, read_source
 from thaiyyal.api.access.signing import reject_private_key, signature_text
 from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
@@ -213,7 +212,6 @@ def _next_step_hint(workflow: Workflow, *, is_staged: bool) -> str:
 
 def _json_of(file: str) -> str:
     source = read_workflow_file(file)
-    print_source_warnings(file, source)
     return source.json
 
 
@@ -226,8 +224,6 @@ def _signed_file(file: str) -> bytes:
         raise exits.Stop(f"{file}: {error}", exits.USAGE) from None
     if not content:
         raise exits.Stop(f"{file}: the file is empty", exits.NOT_OK)
-    with suppress(SourceInvalid):
-        print_source_warnings(file, read_source(decode_text(content)))
     return content
 
 

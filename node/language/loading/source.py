@@ -20,7 +20,7 @@ from node.language.loading.json_positions import (
 )
 
 if TYPE_CHECKING:
-    from node.language.loading.yaml_parser import PositionTree, YamlWarning
+    from node.language.loading.yaml_parser import PositionTree
 
 SourceFormat = Literal["json", "yaml"]
 
@@ -50,7 +50,6 @@ class WorkflowSource:
     text: str
     json: str
     value: Any
-    warnings: tuple[YamlWarning, ...] = ()
     positions: PositionTree | None = None  # Set only for YAML.
 
     def position_of(self, path: str) -> TextPosition | None:
@@ -122,7 +121,7 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
         found = read_yaml(text)
     except YamlInvalid as error:
         raise SourceInvalid(error.message, error.position) from None
-    return WorkflowSource(text, found.json, json.loads(found.json), found.warnings, found.positions)
+    return WorkflowSource(text, found.json, json.loads(found.json), found.positions)
 
 
 def explain_json_error(error: json.JSONDecodeError, text: str) -> str:

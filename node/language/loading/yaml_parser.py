@@ -1,8 +1,8 @@
 """Converts YAML to JSON with the YAML 1.2 core schema, in which plain scalars mean the same as in JSON.
 
-`no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are strings, `010` is ten, and `1e3` is a number. The only extension is
-the widely used merge key, `<<: *defaults`. Input that JSON cannot express, or that parsers disagree on, is rejected
-with its position: duplicate keys, `.nan`, custom tags and multiple documents.
+`no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are strings, and `1e3` is a number. The only extension is the widely
+used merge key, `<<: *defaults`. Input that JSON cannot express, or that parsers disagree on, is rejected with its
+position: duplicate keys, `.nan`, custom tags, multiple documents, and identifiers that look like numbers (`01067`).
 
 The result is built from parser events, without recursion. Aliases share the anchored value, and their expanded size is
 counted in advance, so a few lines cannot expand to gigabytes.
@@ -27,7 +27,6 @@ yaml_chars_max: Final = 2 * 1024 * 1024  # This takes seconds to parse. Larger f
 json_bytes_max: Final = 10 * 1024 * 1024  # With aliases expanded. A node accepts no more.
 depth_max: Final = 100
 digits_max: Final = 3000  # Python cannot format much longer integers.
-warnings_max: Final = 20
 
 # libyaml is 20 times as fast; a build of PyYAML may lack it.
 _PARSER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -38,6 +37,15 @@ _BOOLEANS: Final = {
 _NULLS: Final = frozenset(("", "~", "null", "Null", "NULL"))
 _NUMBER: Final = re.compile(r"([-+]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([-+]?[0-9]+))?", re.ASCII)
 _OCTAL_OR_HEX: Final = re.compile(r"0o[0-7]+|0x[0-9a-fA-F]+", re.ASCII)
+_IDENTIFIER: Final = re.compile(
+    r"""[-+]?0[0-9].*                                   # a postal code: 01067
+      | \+[0-9]+                                        # a phone number: +4930123456
+      | 0x.{9,}                                         # an address or a hash
+      | [0-9]{2,}[eE][0-9]+ | [0-9][eE][0-9]{3,}        # a part number or a commit: 12E3, 5e31234""",
+    re.VERBOSE,
+)
+"""Matches a number of the core schema that is more likely an identifier, whose spelling matters."""
+_PADDED_FRACTION: Final = re.compile(r"[0-9]+\.[0-9]+0")
 _NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)", re.ASCII)
 _INVALID_CHARACTER: Final = re.compile(
     "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]"
@@ -66,25 +74,18 @@ class PositionTree:
 
 
 @dataclass(frozen=True, slots=True)
-class YamlWarning:
-    """A warning about YAML that may not mean what its author intended."""
-
-    path: str
-    message: str
-    position: TextPosition
-
-
-@dataclass(frozen=True, slots=True)
 class ParsedYaml:
-    """A YAML document converted to JSON, with source positions and warnings."""
+    """A YAML document converted to JSON, with source positions."""
 
     json: str
     positions: PositionTree
-    warnings: tuple[YamlWarning, ...]
 
 
-def read_yaml(text: str) -> ParsedYaml:
-    """Convert one YAML document to JSON. Raises `YamlInvalid` at the first error."""
+def read_yaml(text: str, *, is_data: bool = False) -> ParsedYaml:
+    """Convert one YAML document to JSON. Raises `YamlInvalid` at the first error.
+
+    `is_data` is for a text that the user cannot edit. A value such as `01067` is then a string instead of an error.
+    """
     invalid = _INVALID_CHARACTER.search(text)
     if invalid is not None:
         line_start = text.rfind("\n", 0, invalid.start()) + 1
@@ -95,11 +96,11 @@ def read_yaml(text: str) -> ParsedYaml:
             f"the YAML is longer than {yaml_chars_max} characters; use JSON for a file of this size",
             TextPosition(1, 1),
         )
-    reader = _Reader(text)
+    reader = _Reader(text, is_data=is_data)
     for event in _events(text):
         reader.handle_event(event)
     root = reader.root or _Node(None, PositionTree(TextPosition(1, 1)), 0, 0)
-    return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions, tuple(reader.warnings))
+    return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions)
 
 
 def _events(text: str) -> Iterator[yaml.Event]:
@@ -139,9 +140,9 @@ class _OpenCollection:
 class _Reader:
     """Builds the value of one document from parser events."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, *, is_data: bool) -> None:
         self.root: _Node | None = None
-        self.warnings: list[YamlWarning] = []
+        self._is_data = is_data
         self._text = text
         self._open: list[_OpenCollection] = []
         self._anchors: dict[str, _Node | None] = {}  # None while the value is being parsed.
@@ -200,17 +201,28 @@ class _Reader:
         found = _NUMBER.fullmatch(text)
         if not is_based and (found is None or not (found[2] or found[3])):
             return text
+        if _IDENTIFIER.fullmatch(text) or (_PADDED_FRACTION.fullmatch(text) and self._is_version()):
+            if self._is_data:
+                return text
+            raise YamlInvalid(
+                f"{text[:100]} would change if it were read as a number: add quotes to keep it as it is written, "
+                "or write a plain decimal number",
+                position,
+            )
         if len(text) > digits_max:
             raise YamlInvalid(f"a number can have at most {digits_max} digits: {_QUOTES}", position)
         if found is None:
             return Raw(str(int(text, 0)).encode())
         sign, whole, fraction, exponent = found.groups()
-        number = whole.lstrip("0") or "0"
-        if number != whole and whole and fraction is None and exponent is None:
-            self._warn(f"{text} is read as the number {number}; to keep its zeros, {_QUOTES}", position)
+        number = whole or "0"
         number = f"-{number}" if sign == "-" else number
         number += f".{fraction}" if fraction else ""
         return Raw((number if exponent is None else f"{number}e{exponent}").encode())
+
+    def _is_version(self) -> bool:
+        """Return whether the nearest key names a version, in which 1.10 differs from 1.1."""
+        key = next((level.key for level in reversed(self._open) if level.key), "")
+        return key.lower().endswith(("version", "versions"))
 
     # --- mappings and sequences -----------------------------------------------------------------------------
 
@@ -292,7 +304,7 @@ class _Reader:
         parent.value[key] = node.value
         parent.positions.children[key] = node.positions
 
-    # --- Limits and warnings --------------------------------------------------------------------------------
+    # --- Limits ---------------------------------------------------------------------------------------------
 
     def _grow(self, size: int, position: TextPosition) -> None:
         self._size += size
@@ -306,18 +318,6 @@ class _Reader:
     def _check_depth(depth: int, position: TextPosition) -> None:
         if depth > depth_max:
             raise YamlInvalid(f"nested more than {depth_max} levels deep", position)
-
-    def _warn(self, message: str, position: TextPosition) -> None:
-        if len(self.warnings) < warnings_max:
-            self.warnings.append(YamlWarning(self._path(), message, position))
-
-    def _path(self) -> str:
-        """Return the path of the next value, such as `nodes[3].data.op`."""
-        parts = [
-            f"[{len(level.value)}]" if isinstance(level.value, list) else f".{level.key}"
-            for level in self._open
-        ]
-        return "".join(parts).removeprefix(".")
 
 
 def _format_tag(tag: str | None) -> str:

@@ -93,13 +93,16 @@ async def test_register_uses_the_file_name_and_warns_if_the_file_has_another_id(
 
 async def test_a_problem_in_a_yaml_workflow_has_its_line_number(command: Command, workflow: str) -> None:
     Path(workflow).write_text(
-        YAML + "  - id: b\n    type: nmuber\n    data: {zip: 01067}\nedges: [{source: a, target: x}]\n"
+        YAML + "  - id: b\n    type: nmuber\n    data: {zip: 10115}\nedges: [{source: a, target: x}]\n"
     )
     status, out, _ = await command("validate", workflow)
     assert status == 1
     assert "w.yaml:8:11: nodes[1].type: " in out
     assert "w.yaml:10:29: edges[0].target: " in out
-    assert re.search(r"w.yaml:9:17: warning: nodes\[1\].data.zip: .*\b1067", out)
+    Path(workflow).write_text(Path(workflow).read_text().replace("10115", "01067"))
+    for name in ("validate", "run"):
+        status, out, err = await command(name, workflow)
+        assert (status, bool(re.search(r"w.yaml:9:17: 01067 .* add quotes", out + err))) == (1, True)
 
 
 async def test_invalid_yaml_prints_a_one_line_error_with_the_location(

@@ -70,8 +70,8 @@ def test_a_word_that_json_has_no_value_for_is_a_text(word: str) -> None:
 @pytest.mark.parametrize(
     ("word", "json_text"),
     [
-        ("10", "10"), ("-3", "-3"), ("+5", "5"), ("010", "10"), ("1e3", "1e3"), ("1E+3", "1e+3"), ("5.", "5"),
-        (".5", "0.5"), ("-0.50", "-0.50"), ("0x1F", "31"), ("0o17", "15"), ("1e400", "1e400"),
+        ("10", "10"), ("-3", "-3"), ("+5.5", "5.5"), ("0", "0"), ("1e3", "1e3"), ("1E+3", "1e+3"), ("5.", "5"),
+        (".5", "0.5"), ("-0.50", "-0.50"), ("0x1F", "31"), ("0o17", "15"), ("1e+400", "1e+400"),
         ("123456789012345678901234567890", "123456789012345678901234567890"),
         ("true", "true"), ("False", "false"), ("null", "null"), ("~", "null"), ("", "null"), ("'10'", '"10"'),
         ('"true"', '"true"'), ("!!str 10", '"10"'),
@@ -81,12 +81,13 @@ def test_numbers_booleans_and_null_are_those_of_the_core_schema(word: str, json_
     assert read_yaml(f"a: {word}").json == f'{{"a":{json_text}}}'
 
 
-def test_dropping_leading_zeros_gives_a_warning() -> None:
-    found = read_yaml("nodes:\n  - data: {zip: 01067}\n")
-    (warning,) = found.warnings
-    assert (warning.path, warning.position) == ("nodes[0].data.zip", TextPosition(2, 17))
-    assert warning.message == transcribed("01067", "1067")
-    assert not read_yaml("[0, 0.5, '01067', 10]").warnings
+@pytest.mark.parametrize("word", ["01067", "+4930123456", "-007", "00", "01.02", "12E3", "5e31234", "1.10",
+                                  "0x00158d0001a2b3c4"])  # fmt: skip
+def test_an_identifier_that_looks_like_a_number_is_refused_in_a_file_and_a_string_in_data(word: str) -> None:
+    text = f"price: 1.10\nversions: [{word}]\n"
+    message, place = refusal(text)
+    assert (word in message, "add quotes" in message, place) == (True, True, TextPosition(2, 12))
+    assert json.loads(read_yaml(text, is_data=True).json) == {"price": 1.1, "versions": [word]}
 
 
 def test_aliases_resolve_and_explicit_keys_override_merged_ones() -> None:

@@ -133,9 +133,6 @@ def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> Valida
     report = _report(check(source.json.encode()))
     for found in (*report.problems, *report.warnings):
         found.locate(source.position_of(found.path))
-    report.warnings += [
-        ReportedFinding(each.path, each.message).locate(each.position) for each in source.warnings
-    ]
     report.workflow = Raw(source.json.encode())
     return report
 

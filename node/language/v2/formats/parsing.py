@@ -255,7 +255,7 @@ def _yaml(text: str, *, is_declared: bool) -> Value:
     from node.language.loading.yaml_parser import YamlInvalid, read_yaml, yaml_chars_max
 
     try:
-        return decode_exact(read_yaml(text).json)
+        return decode_exact(read_yaml(text, is_data=True).json)
     except YamlInvalid as error:
         # The YAML reader refuses a long text, but flat `name: value` lines can be read without it.
         is_long = len(text) > yaml_chars_max
