@@ -45,9 +45,9 @@ async def rows_of(file, **fields):
     return (await run_step(tables.read, file, **fields))["rows"]
 
 
-async def test_an_uncertain_header_is_logged(caplog):
-    assert await rows_of("Rent,2000\nFood,300\n") == [{"Rent": "Food", "2000": 300}]
-    assert [record.levelname for record in caplog.records] == ["WARNING"]
+async def test_a_first_row_that_could_be_data_needs_the_header_option():
+    assert '"header": 0' in str(await failure(rows_of("Rent,2000\nFood,300\n")))
+    assert await rows_of("Rent,2000\nFood,300\n", header=1) == [{"Rent": "Food", "2000": 300}]
 
 
 async def test_a_text_stays_a_text():

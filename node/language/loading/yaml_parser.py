@@ -103,6 +103,11 @@ def read_yaml(text: str, *, is_data: bool = False) -> ParsedYaml:
     return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions)
 
 
+def is_padded_version(key: str, text: str) -> bool:
+    """Return whether a value is a version such as `1.10`, which differs from the number 1.1."""
+    return key.lower().endswith(("version", "versions")) and _PADDED_FRACTION.fullmatch(text) is not None
+
+
 def _events(text: str) -> Iterator[yaml.Event]:
     try:
         yield from yaml.parse(text, Loader=_PARSER)
@@ -201,7 +206,7 @@ class _Reader:
         found = _NUMBER.fullmatch(text)
         if not is_based and (found is None or not (found[2] or found[3])):
             return text
-        if _IDENTIFIER.fullmatch(text) or (_PADDED_FRACTION.fullmatch(text) and self._is_version()):
+        if _IDENTIFIER.fullmatch(text) or is_padded_version(self._nearest_key(), text):
             if self._is_data:
                 return text
             raise YamlInvalid(
@@ -219,10 +224,8 @@ class _Reader:
         number += f".{fraction}" if fraction else ""
         return Raw((number if exponent is None else f"{number}e{exponent}").encode())
 
-    def _is_version(self) -> bool:
-        """Return whether the nearest key names a version, in which 1.10 differs from 1.1."""
-        key = next((level.key for level in reversed(self._open) if level.key), "")
-        return key.lower().endswith(("version", "versions"))
+    def _nearest_key(self) -> str:
+        return next((level.key for level in reversed(self._open) if level.key), "")
 
     # --- mappings and sequences -----------------------------------------------------------------------------
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import takewhile
@@ -14,8 +13,6 @@ from thaiyyal import File, step_type
 from thaiyyal_kit.bounds import Room, invalid, result_bytes_max, rows_max, too_large
 from thaiyyal_kit.files import what_was_read
 from thaiyyal_tables import reading, writing
-
-log = logging.getLogger(__name__)
 
 Kind = Literal[
     "text", "number", "decimal_point", "decimal_comma", "boolean", "date", "day_first", "month_first"
@@ -106,8 +103,6 @@ def read(
             table = reading.table(_whole(file), options, sheet, delimiter, encoding)
     except ResultTooLarge:
         raise needs_pages from None
-    for warning in options.warnings:
-        log.warning("Warning: %s", warning)
     start = int(after or 0)
     rows = list(takewhile(room.takes, table[start : start + rows_max]))
     following = str(start + len(rows)) if start + len(rows) < len(table) else None

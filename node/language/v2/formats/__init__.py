@@ -8,7 +8,7 @@ node/language/steps/data.py.
 - `columns.py` infers column types. `typed_columns.py` and `date_columns.py` apply the `types` option.
 - `table_storage.py` stores the columns and tracks their size.
 - `csv_writing.py`, `yaml_writing.py` and `xml_values.py` handle their formats.
-- `lint.py` has the validation warnings.
+- `lint.py` has the checks at registration.
 
 Ambiguous input is never resolved silently. It causes an error that names the line and the option to set.
 """

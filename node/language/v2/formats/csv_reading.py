@@ -37,6 +37,7 @@ _BLOCK_ROWS_MIN, _WIDE_BLOCK_CHARS = 100, 1 << 22
 """Tables with thousands of columns use larger blocks, because each column has a fixed cost per block."""
 _LINE_END: Final = re.compile(r"\r\n|\n|\r")
 _COMMA_BETWEEN_NAMES: Final = re.compile(r",\S")  # A comma inside a name has a space after it: `price, EUR`.
+_DECIMAL_COMMA: Final = re.compile(r",(?<=[0-9],)(?:[0-9]{1,2}|[0-9]{4,}|[0-9]+[eE][-+][0-9]+)(?![\w,.])")
 _DELIMITER_NAMES: Final = {",": "a comma", ";": "a semicolon", "\t": "a tab", "|": "a bar"}
 
 # This is process-wide. The size of the text is already limited.
@@ -106,9 +107,11 @@ def _detect_delimiter(
         table = [row for row in rows[index + preamble :] if any(row)]
         width = len(table[0]) if table else 0
         even = sum(len(row) == width for row in table) / (len(table) or 1)
-        if width < 2 or len(table) < (rows_min if index == 0 else 2) or even < 0.5:
+        if width < 2 or len(table) < (rows_min if index == 0 else 1) or even < 0.5:
             continue
         has_header = has_only_names(table[0])
+        if index and len(table) == 1 and (not has_header or f"{delimiter} " in text):
+            continue  # A single line below a title is a table without rows, unless it is a sentence.
         protects_numbers = (
             delimiter != ","
             and (has_header or not any("," in row[0] for row in rows[:index] if row))
@@ -247,6 +250,9 @@ class _CsvRows:
         self._delimiter = delimiter
         self._line_end = "\n" if "\n" in text else "\r"
         self._counted = 0, 1  # A cached offset and its line number.
+        self._may_have_decimal_commas = delimiter == ";" or (
+            delimiter != "," and _DECIMAL_COMMA.search(text, start, start + _SAMPLE_CHARS) is not None
+        )
         self.between = _DELIMITER_NAMES.get(delimiter, repr(delimiter))
 
     def blocks(self) -> Iterator[tuple[int, RowBlock]]:
@@ -323,4 +329,4 @@ class _CsvRows:
             line += _line_count(row)
 
     def column(self) -> InferredColumn:
-        return InferredColumn()
+        return InferredColumn(may_have_decimal_commas=self._may_have_decimal_commas)

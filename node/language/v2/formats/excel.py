@@ -85,6 +85,9 @@ class _ExcelColumn(InferredColumn):
         self.kind = kind or self.kind
         return [cell.value if type(cell) is _Cell else "" for cell in cells]
 
+    def finish(self, name: str, values: list[Value]) -> list[Value]:
+        return values
+
     def texts(self, cells: Sequence[str]) -> Sequence[str]:
         return list(map(str, cells))
 

@@ -1,7 +1,8 @@
 """Checks whether the first row of a table is really its header.
 
 The checks compare a row with the rows below it. A word above a column of dates or numbers is a column name, and a
-date above dates is data. A row that could be either, such as `Rent,2000` above `Food,300`, is uncertain.
+date above dates is data. A row that could be either, such as `Rent,2000` above `Food,300`, counts as data.
+A table of only words has no such evidence, so its first row is the header.
 """
 
 from __future__ import annotations
@@ -31,32 +32,30 @@ _PLAIN_NUMBER: Final = re.compile(r"[$€£]?(-?[0-9]{1,9}(?:[.,][0-9]{1,9})?) ?
 _LETTER_OR_DIGIT: Final = re.compile(r"\w")
 
 
-def first_row_role(row: Sequence[str], below: _Rows) -> Literal["header", "uncertain", "data"]:
-    """Return whether the row is the header of the rows below it, a record like them, or could be either."""
+def could_be_data(row: Sequence[str], below: _Rows) -> bool:
+    """Return whether the row could be a record like the rows below it, instead of their header."""
     below = [other for other in below if any(other)]
     kinds = [_kind(cell) for cell in row[:_columns_max]]
     typed = [index for index, kind in enumerate(kinds) if kind not in ("", "text")]
     if not typed:
-        return "uncertain" if _resembles_text_records(row, below) else "header"
+        return _has_code_like_others(row, below)
     if len(row) > 1 and _has_pandas_names(row):
-        return "uncertain" if row[0] else "header"
+        return bool(row[0])
     if not below:
         are_periods = len(typed) > 1 and all(kinds[index] == kinds[typed[0]] != "number" for index in typed)
-        return "header" if are_periods else _role_of_numbers(row, below, typed)
+        return not are_periods and _role_of_numbers(row, below, typed) != "header"
     columns = [_column_kind(below, index) for index in range(len(kinds))]
     alike = [index for index in typed if kinds[index] == columns[index]]
     if not alike:
-        return "header"
-    names = sum(
-        bool(kind) and column not in ("", "text", kind) for kind, column in zip(kinds, columns, strict=True)
-    )
+        return False
     if any(kinds[index] == "date" for index in alike):
-        return "uncertain" if names > len(alike) else "data"
+        return True
+    has_names = any(
+        kind and column not in ("", "text", kind) for kind, column in zip(kinds, columns, strict=True)
+    )
     role = _role_of_numbers(row, below, [index for index in typed if kinds[index] == kinds[alike[0]]])
     has_empty_corner = not row[0] and all(row[1:]) and all(other[0] for other in below)
-    if names or has_empty_corner:
-        return "uncertain" if role == "data" else "header"
-    return role
+    return role == "data" if has_names or has_empty_corner else role != "header"
 
 
 def header_below_preamble(rows: _Rows) -> int | None:
@@ -145,16 +144,15 @@ def _has_pandas_names(row: Sequence[str]) -> bool:
     return names == [str(number) for number in range(len(names))]
 
 
-def _resembles_text_records(row: Sequence[str], below: _Rows) -> bool:
-    """Return whether a cell is repeated in its column or is a code like the others there, such as `SKU-001`."""
+def _has_code_like_others(row: Sequence[str], below: _Rows) -> bool:
+    """Return whether a cell is a code like the others in its column, such as `SKU-001`."""
     below = [other for other in below if other != row]  # Concatenated files repeat their header.
     for index, name in enumerate(row[:_columns_max]):
         cells = _cells(below, index)
         if not cells or not name or len(name) > _cell_chars_max:
             continue
-        if name in cells or (
-            any(map(str.isdigit, name))
-            and all(len(cell) == len(name) and _shape(cell) == _shape(name) for cell in cells)
+        if any(map(str.isdigit, name)) and all(
+            len(cell) == len(name) and _shape(cell) == _shape(name) and not cell.isalpha() for cell in cells
         ):
             return all(_column_kind(below, other) in ("", "text") for other in range(len(row[:_columns_max])))
     return False

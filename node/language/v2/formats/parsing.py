@@ -31,6 +31,11 @@ _FENCE: Final = re.compile(r"\s*```[\w-]*[ \t]*(?:\r\n|\n|\r)")
 """Matches an opening Markdown code fence, as in text from a chat or a language model."""
 _COMMENTS: Final = re.compile(r"\A(?:\s*//[^\r\n]*[\r\n])+")
 _LINE_END: Final = re.compile(r"\r\n|\n|\r")
+_NAME: Final = r"""(?:"[^"]{1,100}"|[^\s",;|:<>@][^\t",;|:<>@]{0,99})"""
+_ONLY_HEADER: Final = re.compile(rf"(?![-+.0-9]){_NAME}([,;|\t]){_NAME}(?:\1{_NAME})*+\1?")
+"""Matches a line of column names. A sentence does not match, because it has a space after each comma."""
+_IDENTIFIER: Final = re.compile(r"-?0[0-9]|\+(?:0[0-9]|[0-9]+$)")
+"""Matches the start of a text that would lose its leading zero or plus sign as a number."""
 _NUMBER_BYTES: Final = 9  # An encoded number has this size, however few digits it has.
 _YAML_KEY_SYNTAX: Final = re.compile(r"""[-?](?:\s|$)|[\s\[\]{}"']""")
 _PLAIN_YAML_PAIR: Final = re.compile(r"[^:]++:(?: ++(?![|>&*!%@`#])(?:[^: ]++|:(?=\S)| ++(?!#))*+)?")
@@ -49,7 +54,7 @@ def run_parse(step: Step, inputs: Sequence[Value], state: RunState, services: Se
             f"unsupported input type: {kind} (supported: {', '.join(INPUT_TYPES)})", retryable=False
         )
     try:
-        return _parsed(kind, inputs[0], data, state.warnings)
+        return _parsed(kind, inputs[0], data)
     except (InvalidTable, InvalidXml, InvalidEncoding, _InvalidSyntax) as error:
         raise StepFailed(f"invalid {'input' if kind == 'AUTO' else kind}: {error}", retryable=False) from None
     except ResultTooLarge:
@@ -64,9 +69,9 @@ class _InvalidSyntax(ValueError):
     """The text is not valid in its format."""
 
 
-def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]) -> Value:
+def _parsed(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
     if type(value) is Bytes and (kind == "EXCEL" or (kind == "AUTO" and is_excel(value))):
-        return read_excel(value, table_options(data, warnings), data.get("sheet"))
+        return read_excel(value, table_options(data), data.get("sheet"))
     if kind == "EXCEL":
         raise _InvalidSyntax(
             f"an Excel file must be bytes, such as the result of an http step, but this is {kind_name(value)}"
@@ -92,7 +97,7 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
         case "CSV" | "TSV":
             delimiter = named_delimiter(data["delimiter"]) if data.get("delimiter") else None
             likely = "\t" if kind == "TSV" else ","
-            return read_csv(text, table_options(data, warnings), delimiter=delimiter, likely=likely)
+            return read_csv(text, table_options(data), delimiter=delimiter, likely=likely)
         case "YAML":
             return _yaml(text, is_declared=kind == "YAML")
         case "XML":
@@ -102,7 +107,7 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any], warnings: set[str]
     try:
         return _json(text)
     except _InvalidSyntax as error:
-        if kind == "JSON" or text.lstrip()[:1] in ("", "{", "[", '"', "/"):
+        if kind == "JSON" or text.lstrip()[:1] in ("", "{", "[", '"', "/") or _IDENTIFIER.match(text.strip()):
             raise
         hint = (
             "if it has another format, such as a table with one line or one column, set the format, as in "
@@ -127,7 +132,7 @@ def _detect_format(text: str) -> str:
     if trimmed[:1] + trimmed[-1:] == "<>":
         return "XML"
     if len(lines) < 2:
-        return "JSON"
+        return "CSV" if _ONLY_HEADER.fullmatch(trimmed) else "JSON"
     # Detecting YAML takes two lines, because a table may start with `Note: a, b`.
     first, second = [line for line in (*lines, "") if not line.startswith("#")][:2]
     if _YAML_BEGINS.match(first) and (_YAML_BEGINS.match(second) or second[:1] in ("", " ")):
@@ -139,7 +144,7 @@ def _detect_format(text: str) -> str:
     return "YAML" if _YAML_BEGINS.match(first) and second.startswith("\t") else "JSON"
 
 
-def table_options(data: Mapping[str, Any], warnings: set[str]) -> TableOptions:
+def table_options(data: Mapping[str, Any]) -> TableOptions:
     """Build the table options from a step's data."""
     header = data.get("header")
     skip = data.get("skip")
@@ -148,13 +153,17 @@ def table_options(data: Mapping[str, Any], warnings: set[str]) -> TableOptions:
         skip=None if skip is None else list(map(int, skip)),
         types=data.get("types") or {},
         bytes_max=codec.size_max,
-        warnings=warnings,
     )
 
 
 def named_delimiter(text: str) -> str:
-    """Return the delimiter character for an option value, which may also be the word `tab`."""
-    return "\t" if text.lower() in ("tab", "\\t") else text[0]
+    """Return the delimiter character for an option value, which may also be the word `tab`. Raises `InvalidTable`."""
+    delimiter = "\t" if text.lower() in ("tab", "\\t") else text.strip(" ") or " "
+    if len(delimiter) > 1:
+        raise InvalidTable(
+            f'"delimiter" must be one character, such as ";", or the word "tab", not {text[:20]!r}'
+        )
+    return delimiter
 
 
 # --- JSON -----------------------------------------------------------------------------------------------------
@@ -169,6 +178,11 @@ def _json(text: str) -> Value:
         raise _InvalidSyntax("it is nested too deeply") from None
     except ValueError as error:
         number = parse_float(trimmed)
+        if number is not None and _IDENTIFIER.match(trimmed):
+            raise _InvalidSyntax(
+                "a number with a leading zero or plus sign may be a code or a phone number. Use the text as it is, "
+                "or convert it with number() in an expression"
+            ) from None
         if number is not None and math.isfinite(number):
             return from_json(int(trimmed)) if trimmed.lstrip("+-").isdecimal() else number
         if not trimmed:
@@ -272,6 +286,8 @@ def _yaml(text: str, *, is_declared: bool) -> Value:
 
 def _pairs(text: str, *, only_plain_yaml: bool) -> dict[str, Value] | None:
     """Read `name: text` lines. Return None if a name is repeated, or a line is anything else or uses YAML syntax."""
+    from node.language.loading.yaml_parser import is_padded_version
+
     pairs: dict[str, Value] = {}
     size = 0
     for line in _lines(text):
@@ -283,7 +299,8 @@ def _pairs(text: str, *, only_plain_yaml: bool) -> dict[str, Value] | None:
         name, word = name.rstrip(), word.strip()
         if not colon or not name or name in pairs or _YAML_KEY_SYNTAX.match(name) or _is_yaml_value(word):
             return None
-        pairs[name] = decode_exact(word) if is_number(word) or word in ("true", "false", "null") else word
+        is_json = word in ("true", "false", "null") or (is_number(word) and not is_padded_version(name, word))
+        pairs[name] = decode_exact(word) if is_json else word
         size += 1 + len(name) + len(codec.encode(pairs[name]))
         if size > codec.size_max:
             raise ResultTooLarge

@@ -78,7 +78,7 @@ def total_at_end(table: ColumnarTable) -> str:
 
 
 def _is_number(value: Value) -> bool:
-    return type(value) in (float, int) or (isinstance(value, str) and is_number(value))
+    return type(value) in (float, int) or (isinstance(value, str) and is_number(value.replace(",", ".")))
 
 
 def _text(value: Value) -> str:

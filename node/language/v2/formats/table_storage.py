@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, overload
 
 from node.language.v2.formats.columns import InferredColumn
+from node.language.v2.formats.typed_columns import ambiguous_number, convert_column
 from node.language.values import Value
 
 _NUMBER_BYTES: Final = 8
@@ -45,6 +46,7 @@ class StoredColumn:
     def __init__(self, name: str, column: InferredColumn, declared_type: str | None) -> None:
         self.values: list[Value] = []
         self.declared_type = declared_type
+        self._name = name
         self._column = column
         self._row_bytes = len(name.encode(errors="replace")) + 2  # The name and the value each have a tag.
         self._chars = 0
@@ -64,6 +66,15 @@ class StoredColumn:
         if column.is_text and self.values:
             self.values = list(column.earlier_cells(self.values))
         self.values += values
+
+    def finish(self) -> None:
+        """Convert the complete column to its declared or inferred type. Raises `InvalidCell`."""
+        if self.declared_type is None:
+            self.values = self._column.finish(self._name, self.values)
+        elif self.declared_type != "text":
+            if self.declared_type == "number" and self._column.has_ambiguous_points("\n".join(self.values)):
+                raise ambiguous_number(next(cell for cell in self.values if "." in cell))
+            self.values = list(convert_column(self.declared_type, self.values))
 
     def bytes_min(self, *, is_complete: bool) -> int:
         """Return a lower bound of the bytes that the column adds to the encoded rows."""

@@ -15,10 +15,10 @@ from typing import Final, Protocol
 
 from node.language.v2.formats.cells import InvalidCell, ResultTooLarge
 from node.language.v2.formats.columns import InferredColumn, is_number
-from node.language.v2.formats.headers import first_row_role, header_below_preamble
+from node.language.v2.formats.headers import could_be_data, header_below_preamble
 from node.language.v2.formats.summaries import total_at_end, units_below_header
 from node.language.v2.formats.table_storage import ColumnarTable, StoredColumn
-from node.language.v2.formats.typed_columns import OTHER_COLUMNS, convert_column
+from node.language.v2.formats.typed_columns import OTHER_COLUMNS
 
 NAMES_ABOVE_MAX: Final = 100
 """The number of leading rows to search for titles and the header."""
@@ -43,8 +43,7 @@ class TableOptions:
       an error.
     - `types`: the column types by name (`typed_columns.py`).
 
-    Reading stops with `ResultTooLarge` once the table exceeds `rows_max` rows or `bytes_max` encoded bytes. Messages
-    for the step's log are added to `warnings`. They never contain cells, which can hold personal data.
+    Reading stops with `ResultTooLarge` once the table exceeds `rows_max` rows or `bytes_max` encoded bytes.
     """
 
     header: int | None = None
@@ -52,7 +51,6 @@ class TableOptions:
     types: Mapping[str, str] = field(default_factory=dict)
     rows_max: int | None = None
     bytes_max: int | None = None
-    warnings: set[str] = field(default_factory=set)
 
 
 class RowBlock(Protocol):
@@ -169,7 +167,7 @@ class _TableReader:
         self._check_size(is_complete=True)
         if self._options.skip is None:
             self._check_records(self._table())
-        self._convert_declared_columns()
+        self._finish_columns()
         return self._table()
 
     def _table(self) -> ColumnarTable:
@@ -259,7 +257,7 @@ class _TableReader:
         return remaining[index + 1 :]
 
     def _check_header(self, at: int, rows: list[CellRow], sample: list[CellRow]) -> None:
-        """Raise TableWrong if the first row of the sample does not seem to be the header, and warn if in doubt."""
+        """Raise `InvalidTable` if the first row of the sample may not be the header."""
         first, line = sample[0], self._header_line
         if not (self._options.types.keys() - {OTHER_COLUMNS}).isdisjoint(map(str.strip, first)):
             return
@@ -270,13 +268,7 @@ class _TableReader:
                 f'part of it. Set "header": {other} to read from there, or "header": {line} if line {line} has the '
                 "column names"
             )
-        role = first_row_role(first, sample[1:])
-        if role == "uncertain":
-            self._options.warnings.add(
-                f'line {line} was used as the column names, but it could be data. Set "header": 0 to read it as the '
-                f'first row, or "header": {line} to turn off this warning.'
-            )
-        if role == "data":
+        if could_be_data(first, sample[1:]):
             raise InvalidTable(
                 f'line {line} looks like data instead of column names ({_shown_row(first)}). Set "header": 0 to read '
                 f'it as the first row, with the columns column_1, column_2 and so on, or "header": {line} to use it '
@@ -335,13 +327,11 @@ class _TableReader:
         if self._length:
             column.extend([""] * self._length)
 
-    def _convert_declared_columns(self) -> None:
-        """Convert the columns that have a declared type."""
+    def _finish_columns(self) -> None:
+        """Give each column its final type, and report a cell that does not match the declared one."""
         for index, column in sorted(self._columns.items()):
-            if column.declared_type is None or column.declared_type == "text":
-                continue
             try:
-                column.values = list(convert_column(column.declared_type, column.values))
+                column.finish()
             except InvalidCell as wrong:
                 line = self._line_of_cell(index, wrong.cell)
                 raise InvalidTable(

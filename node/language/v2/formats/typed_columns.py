@@ -167,6 +167,13 @@ def _obvious_decimal_sign(joined: str) -> str | None:
     return "," if "." not in joined and not _TWO_COMMAS.search(joined) and _FRACTION.search(joined) else None
 
 
+def ambiguous_number(cell: str) -> InvalidCell:
+    """Return the error for a cell such as `1,234`, whose separator may also group thousands."""
+    sign = "comma" if "," in cell else "point"
+    choice = '"decimal_comma" or "decimal_point"'
+    return InvalidCell(cell, f'may or may not have a decimal {sign}: use {choice} instead of "number"')
+
+
 def _decimal_sign(cells: Sequence[str], numbers: Sequence[str]) -> str:
     """Infer the decimal separator from the cells.
 
@@ -191,10 +198,7 @@ def _decimal_sign(cells: Sequence[str], numbers: Sequence[str]) -> str:
         other = next(iter(evidence.values()))
         raise InvalidCell(last, f"and {other!r} in the same column have different decimal signs")
     if not evidence and ambiguous_cell:
-        choice = '"decimal_comma" or "decimal_point"'
-        raise InvalidCell(
-            ambiguous_cell, f'may or may not have a decimal comma: use {choice} instead of "number"'
-        )
+        raise ambiguous_number(ambiguous_cell)
     return next(iter(evidence), ".")
 
 

@@ -106,7 +106,8 @@ class _ValueBuilder:
     def _typed(self, name: str, texts: list[str]) -> Iterator[Value]:
         kind = self._type_of(name)
         if kind is None or kind == ARRAY:
-            return iter(InferredColumn().values(texts))
+            column = InferredColumn()
+            return iter(column.finish(name, list(column.values(texts))))
         try:
             return iter(convert_column(kind, texts))
         except InvalidCell as wrong:

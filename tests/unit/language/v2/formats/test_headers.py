@@ -16,8 +16,8 @@ BOOKINGS = "02.05.2026;Bakery;-4,20\n03.05.2026;Garden shop;-18,75\n"
     [
         ("2026-05-02,Bakery,4.20\n2026-05-03,Shop,18.75\n", ["2026-05-02", "Bakery", 4.2]),
         ("2026-05-02,Bakery,4.20\n", ["2026-05-02", "Bakery", 4.2]),
-        (BOOKINGS, ["02.05.2026", "Bakery", "-4,20"]),
-        ("Bakery;-4,20;;\nShop;-18,75;;\nRefund;;6,10;\n", ["Bakery", "-4,20", "", ""]),
+        (BOOKINGS, ["02.05.2026", "Bakery", -4.2]),
+        ("Bakery;-4,20;;\nShop;-18,75;;\nRefund;;6,10;\n", ["Bakery", -4.2, "", ""]),
         ("Bakery\t4,20 €\nShop\t18,75 €\n", ["Bakery", "4,20 €"]),
         ("Ann,1990\nBob,1985\n", ["Ann", 1990]),
         ("Ann,ann@example.com\nBob,bob@example.com\n", ["Ann", "ann@example.com"]),
@@ -38,14 +38,13 @@ def test_a_first_row_of_data_is_not_taken_as_the_header(text: str, first: list[o
     "text",
     [
         "country,2024,2025\nDE,83.5,84\nTH,71,72\n",
-        "country,2024\nDE,83\n",
         "2023,2024\n5,7\n",
+        "region,202511,202512,202601\nNorth,1,2,4\n",
+        ",0,1\n0,Ann,5\n",
+        "Ann,Berlin\nBob,Paris\nCy,Rome\n",
+        "Name,Type\nName,string\nAge,integer\n",
+        "iso2,country\nnone,Atlantis\n",
         "country,2024,2025\n",
-        "size,38,40,42\nshirt,5,0,7\n",
-        "0,1\n5.5,3\n",
-        "product,10,50,200\nbolt,0.20,0.15,0.12\n",
-        "id,404,200\n1,5,7\n",
-        ",404,200\nhome,5,7\n",
         "item,2026-01-01,2026-02-01\nTea,5,7\n",
         "item,1st,10 kg\nTea,5,7\n",
         "name,qty\nTea,5\n\nRice,unknown\nSalt,4\nOil,5\n",
@@ -56,28 +55,25 @@ def test_an_unambiguous_header_needs_no_option(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "warns"),
+    "text",
     [
-        ("name,city\nAnn,Rome\nname,city\nBob,Oslo\n", False),
-        ("country,2024,2025\nDE,83,84\n", False),
-        ("region,202511,202512,202601\nNorth,1,2,4\n", False),
-        (",0,1\n0,Ann,5\n", False),
-        ("0,1,2\nAnn,5,x\n", True),
-        ("name,0\nAnn,5\nBob,3\n", True),
-        ("model,36,38,39\nboot,5,0,7\n", True),
-        ("team,51,52,1,2\nA,4,5,9,1\n", True),
-        ("metric,25%,50%,75%\nage,20,30,40\n", True),
-        ("2026-05-01,North,South\n2026-05-02,5,7\n", True),
-        ("Rent,2000\nFood,300\n", True),
-        ("Tea,unknown,5\nRice,2,7\n", True),
-        ("Ann,Rome\nBob,Oslo\nCy,Rome\n", True),
-        ("SKU-001,Tea\nSKU-002,Rice\n", True),
+        "Rent,2000\nFood,300\nBus,50\n",
+        "0,1,2\nAnn,5,x\n",
+        "name,0\nAnn,5\nBob,3\n",
+        "model,36,38,39\nboot,5,0,7\n",
+        "team,51,52,1,2\nA,4,5,9,1\n",
+        "metric,25%,50%,75%\nage,20,30,40\n",
+        "product,10,50,200\nbolt,0.20,0.15,0.12\n",
+        ",404,200\nhome,5,7\n",
+        "2026-05-01,North,South\n2026-05-02,5,7\n",
+        "Tea,unknown,5\nRice,2,7\n",
+        "SKU-001,Tea\nSKU-002,Rice\n",
     ],
 )
-def test_a_first_row_that_could_be_data_is_the_header_with_a_warning(text: str, warns: bool) -> None:
-    detected, declared = TableOptions(), TableOptions(header=1)
-    assert read_csv(text, detected) == read_csv(text, declared)
-    assert (bool(detected.warnings), declared.warnings) == (warns, set())
+def test_a_first_row_that_could_be_data_or_names_needs_the_header_option(text: str) -> None:
+    with pytest.raises(InvalidTable, match=r'"header": 0 .* "header": 1 '):
+        read_csv(text, TableOptions())
+    assert [len(read_csv(text, TableOptions(header))) - text.count("\n") for header in (0, 1)] == [0, -1]
 
 
 def test_types_that_name_a_column_confirm_the_header() -> None:
@@ -99,7 +95,7 @@ def test_name_and_value_rows_above_the_header_are_reported(preamble: str, header
     text = f"{preamble}Day;Payee;Amount\n{BOOKINGS}"
     with pytest.raises(InvalidTable, check=transcribed(f'"header": {header}')):
         read_csv(text, TableOptions())
-    assert [row["Amount"] for row in read_csv(text, TableOptions(header=header))] == ["-4,20", "-18,75"]
+    assert [row["Amount"] for row in read_csv(text, TableOptions(header=header))] == [-4.2, -18.75]
 
 
 def test_name_and_value_rows_above_two_columns_are_reported() -> None:
@@ -108,8 +104,8 @@ def test_name_and_value_rows_above_two_columns_are_reported() -> None:
 
 
 def test_decimal_commas_are_not_taken_as_the_delimiter() -> None:
-    assert read_csv("name;price, EUR\nTea;1,50\n", TableOptions()) == [{"name": "Tea", "price, EUR": "1,50"}]
+    assert read_csv("name;price, EUR\nTea;1,50\n", TableOptions()) == [{"name": "Tea", "price, EUR": 1.5}]
     rows = read_csv(f"Club, cash\nMay, 2026\n{BOOKINGS}", TableOptions(header=0, skip=[1, 2]))
-    assert [row["column_3"] for row in rows] == ["-4,20", "-18,75"]
+    assert [row["column_3"] for row in rows] == [-4.2, -18.75]
     assert read_csv("id,tags\n1,5;x;y\n2,3;z;w\n", TableOptions())[0] == {"id": 1, "tags": "5;x;y"}
     assert read_csv("name,w|h,n\nbox,10|20,5\n", TableOptions()) == [{"name": "box", "w|h": "10|20", "n": 5}]

@@ -1,73 +1,54 @@
-"""Tests for validation warnings about `parse` and `format`."""
+"""Tests for the checks of `parse` and `format` at registration."""
 
 from __future__ import annotations
 
-from itertools import pairwise
 from typing import Any
 
 import pytest
 
-from node.language.analysis.lint import lint_workflow
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
+from node.language.v2.formats.lint import check_format_steps
 from tests.transcripts import transcribed
 
 
-def warnings(*steps: tuple[str, str, dict[str, Any]], handle: str | None = None) -> dict[str, str]:
-    nodes = [{"id": "text", "type": "text_input", "data": {"text": "x"}}]
-    nodes += [{"id": step_id, "type": kind, "data": data} for step_id, kind, data in steps]
-    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(nodes)]
-    edges[-1]["sourceHandle"] = handle
-    plan = compile_plan(load({"language": 2, "nodes": nodes, "edges": edges}))
-    return {found.path: found.message for found in lint_workflow(plan)}
-
-
-ROWS = ("rows", "parse", {"input_type": "CSV"})
-TYPED = ("rows", "parse", {"input_type": "csv", "types": {"qty": "number"}})
+def issues(kind: str, data: dict[str, Any]) -> dict[str, str]:
+    nodes = [
+        {"id": "text", "type": "text_input", "data": {"text": "x"}},
+        {"id": "p", "type": kind, "data": data},
+    ]
+    plan = compile_plan(load({"language": 2, "nodes": nodes, "edges": [{"source": "text", "target": "p"}]}))
+    return {found.path: found.message for found in check_format_steps(plan)}
 
 
 @pytest.mark.parametrize(
-    ("kind", "data", "counts"),
+    ("kind", "data", "field"),
     [
-        ("filter", {"condition": "item.qty > 5"}, True),
-        ("filter", {"condition": "item.zip == 1067"}, True),
-        ("filter", {"condition": "item.name == 'a-b > c'"}, False),
-        ("group_by", {"field": "name", "aggregate": "sum", "value_field": "qty"}, True),
-        ("expression", {"expression": "sum(input.map(r => r.qty))"}, True),
-        ("expression", {"expression": "input.map(r => r.qty)"}, False),
-        ("expression", {"expression": "input.map(r => number(r.qty) * 2)"}, False),
-        ("expression", {"expression": "node.rows[0].qty * 2"}, True),
+        ("parse", {"input_type": "PDF"}, "input_type"),
+        ("parse", {"input_type": "json", "types": {"zip": "text"}}, "types"),
+        ("parse", {"input_type": "YAML", "header": 0}, "header"),
+        ("parse", {"delimiter": "semicolon"}, "delimiter"),
+        ("format", {"output_type": "JSONL", "pretty_print": True}, "pretty_print"),
+        ("format", {"output_type": "TSV", "delimiter": ";"}, "delimiter"),
     ],
 )
-def test_arithmetic_on_an_untyped_column_suggests_declaring_types(kind: str, data: Any, counts: bool) -> None:
-    found = warnings(ROWS, ("next", kind, data))
-    assert list(found) == ["nodes[1].data"] * counts
-    assert list(found.values()) == [transcribed("'next'", "types")] * len(found)
-    assert warnings(TYPED, ("next", kind, data)) == {}
+def test_an_unknown_format_or_an_ignored_option_is_a_mistake(
+    kind: str, data: dict[str, Any], field: str
+) -> None:
+    assert issues(kind, data) == {f"nodes[1].data.{field}": transcribed()}
 
 
-def test_rows_are_followed_through_steps_that_hand_them_on() -> None:
-    few = ("few", "filter", {"condition": "item.name != ''"})
-    assert warnings(ROWS, few, ("n", "expression", {"expression": "input.filtered[0].qty * 2"}))
-    assert warnings(ROWS, few, ("n", "expression", {"expression": "input.output_count * 2"})) == {}
-    each = ("each", "for_each", {})
-    assert warnings(ROWS, each, ("n", "expression", {"expression": "item.qty * 2"}), handle="item")
-
-
-def test_unknown_formats_and_ineffective_options() -> None:
-    assert warnings(("p", "parse", {"input_type": "PDF"}))["nodes[1].data.input_type"].startswith(
-        "'p' will fail: 'PDF' is"
-    )
-    assert warnings(("p", "parse", {"input_type": "json", "types": {}})) == {
-        "nodes[1].data.types": transcribed("CSV, EXCEL, TSV, XML", "JSON")
-    }
-    assert warnings(("f", "format", {"output_type": "YAML", "pretty_print": True})).keys() == {
-        "nodes[1].data.pretty_print"
-    }
-    assert warnings(("f", "format", {"output_type": "{{ 'CSV' }}", "delimiter": ";"})) == {}
-
-
-def test_output_without_a_header_should_declare_its_columns() -> None:
-    bare = {"output_type": "CSV", "include_headers": False}
-    assert warnings(("f", "format", bare))["nodes[1].data"] == transcribed()
-    assert warnings(("f", "format", {**bare, "columns": ["a"]})) == {}
+@pytest.mark.parametrize(
+    ("kind", "data"),
+    [
+        ("parse", {"input_type": "CSV"}),
+        ("parse", {"input_type": "JSON", "types": {}}),
+        ("parse", {"delimiter": "{{ inputs.delimiter }}"}),
+        ("format", {"output_type": "{{ 'CSV' }}", "delimiter": ";"}),
+        ("format", {"output_type": "CSV", "include_headers": False, "pretty_print": False}),
+        ("format", {"output_type": "YAML", "pretty_print": True}),
+        ("format", {"output_type": "TSV", "delimiter": "tab"}),
+    ],
+)
+def test_options_that_do_what_they_say_are_accepted(kind: str, data: dict[str, Any]) -> None:
+    assert issues(kind, data) == {}

@@ -15,7 +15,7 @@ import yaml
 from node.language import codec
 from node.language.loading import yaml_parser
 from node.language.loading.yaml_parser import read_yaml
-from node.language.steps.base import RunState, StepFailed
+from node.language.steps.base import StepFailed
 from node.language.values import from_json
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.language.v2.step_runs import run_step
@@ -125,7 +125,7 @@ def test_xml_uses_its_declared_encoding() -> None:
             {},
             transcribed("line 2"),
         ),
-        ("sku,name,price", {}, transcribed('"input_type": "CSV"')),
+        ("Hello, world", {}, transcribed('"input_type": "CSV"')),
         ("[NaN]", {}, transcribed("NaN")),
         ("", {}, transcribed()),
         ('{"a": 1}\n{"a": }', {"input_type": "JSONL"}, transcribed("line 2")),
@@ -179,10 +179,33 @@ def test_flat_yaml_may_be_longer_than_other_yaml(monkeypatch: pytest.MonkeyPatch
             parse(f"a: 1\n{line}\n", input_type="YAML")
 
 
-def test_an_uncertain_header_is_a_warning_of_the_step() -> None:
-    state = RunState("execution")
-    run_step("parse", {}, "Rent,2000\nFood,300\n", state=state)
-    assert len(state.warnings) == 1
+@pytest.mark.parametrize("options", [{}, {"input_type": "CSV"}])
+@pytest.mark.parametrize(
+    "text",
+    ["sku,unit price", "sku;name\r\n", '"sku"\t"name"\n\n', "Sales\n\nsku;name\n", "Sales\nsku;name;qty"],
+)
+def test_a_table_with_only_a_header_has_no_rows(text: str, options: dict[str, str]) -> None:
+    assert parse(text, **options) == []
+
+
+def test_identifiers_that_look_like_numbers_do_not_change() -> None:
+    customer = {"zip": "01067", "phone": "+4930123456", "version": "1.10", "id": 12345678901234567890123}
+    lines = [f"{name}: {value}\n" for name, value in customer.items()]
+    elements = "".join(f"<{name}>{value}</{name}>" for name, value in customer.items())
+    assert parse("  ".join(["customer:\n", *lines])) == {"customer": customer}
+    assert parse("".join(["subject: Re: order\n", *lines])) == {"subject": "Re: order", **customer}
+    assert parse(f"<customer>{elements}</customer>") == {"customer": customer}
+    assert parse(json.dumps(customer)) == customer
+    for text in ("01067", "+4930123456"):
+        with pytest.raises(StepFailed, match=r"number\(\)"):
+            parse(text)
+
+
+def test_a_delimiter_of_several_characters_fails() -> None:
+    with pytest.raises(StepFailed, match="one character"):
+        parse("a||b\n1||2\n", delimiter="||")
+    with pytest.raises(StepFailed, match="one character"):
+        write([{"a": 1, "b": 2}], "CSV", delimiter="semicolon")
 
 
 def test_lines_that_only_look_like_yaml_are_read_without_a_type() -> None:
@@ -229,7 +252,7 @@ def test_a_table_that_just_fits_the_size_limit_is_read(types: Any, monkeypatch: 
 def test_a_written_table_keeps_the_order_of_its_keys() -> None:
     rows = [{"sku": "A1", "revenue": 1234567.5, "country": "TH"}, {"sku": "A2", "note": "x"}]
     assert write(rows, "CSV") == "sku,revenue,country,note\nA1,1234567.5,TH,\nA2,,,x\n"
-    assert write(rows, "CSV", columns=["note", "sku", "who"]) == "note,sku,who\n,A1,\nx,A2,\n"
+    assert write(rows, "CSV", columns=["note", "sku"]) == "note,sku\n,A1\nx,A2\n"
     assert write(rows[0], "TSV", include_headers=False) == "A1\t1234567.5\tTH\n"
     assert write([], "CSV", columns=["a", "b"], delimiter="tab") == "a\tb\n"
     assert write([], "CSV") == ""

@@ -111,7 +111,7 @@ def test_lines_can_be_skipped_at_any_position() -> None:
 @pytest.mark.parametrize(
     ("text", "row"),
     [
-        ("name;price;tax\nTea;1,50;0,20\n", {"name": "Tea", "price": "1,50", "tax": "0,20"}),
+        ("name;price;tax\nTea;1,50;0,20\n", {"name": "Tea", "price": 1.5, "tax": 0.2}),
         ("name,tags\nTea,a;b\n", {"name": "Tea", "tags": "a;b"}),
         ("note\nGood; cheap\n", {"note": "Good; cheap"}),
         ('a,b\n"x\r\ny","say ""yes"""\n', {"a": "x\r\ny", "b": 'say "yes"'}),
@@ -139,6 +139,14 @@ def test_cell_contents_are_preserved(text: str, row: dict[str, Any]) -> None:
         (["12.50", "3.25", "-0.10", "7.00"], [12.5, 3.25, -0.1, 7.0]),
         (["1.10", "x"], ["1.10", "x"]),
         (["+49301234", "5"], ["+49301234", "5"]),
+        (["1.10", "1.1", "2"], ["1.10", "1.1", "2"]),
+        (["1.10", "1.2", "2.00", "2.0", "2"], [1.1, 1.2, 2.0, 2.0, 2.0]),
+        (["1.234", "5"], [1.234, 5.0]),
+        (["1,50", "2"], ["1,50", "2"]),
+        (["1.250E+01", "-1e-05", "", "7"], [12.5, -0.00001, "", 7.0]),
+        (["1.250E+01", "01067"], ["1.250E+01", "01067"]),
+        (["12E3", "2"], ["12E3", "2"]),
+        (["1e+400"], ["1e+400"]),
         (["1e5", "2"], ["1e5", "2"]),
         (["1_000", "0x1p4", "-0"], ["1_000", "0x1p4", "-0"]),
         (["Nan", "1"], ["Nan", "1"]),
@@ -159,6 +167,45 @@ def test_a_column_is_numbers_only_when_each_cell_is_written_as_one(
 ) -> None:
     found = read("k,v\n" + "".join(f'k,"{cell}"\n' for cell in cells))
     assert [(row["v"], type(row["v"])) for row in found] == [(value, type(value)) for value in values]
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["7", "12,50", "12,5", "-0,125", "", "null"], [7, 12.5, 12.5, -0.125, "", None]),
+        (["1.234,50", "1.200", "1 200", "1\xa0200,5"], [1234.5, 1200, 1200, 1200.5]),
+        (["1,234", "2,5"], [1.234, 2.5]),
+        (["1234,567"], [1234.567]),
+        (["1,250E+01"], [12.5]),
+        (["1.234", "2.5"], [1.234, 2.5]),
+        (["0.125"], [0.125]),
+        (["1,234", "10,125", "5"], None),
+        (["1.234", "5"], None),
+        (["1,5", "1.5"], None),
+        (["1,5", "01067"], None),
+        (["1,5", "12E3"], None),
+        (["1,2,3", "1,5"], None),
+    ],
+)
+def test_a_table_with_semicolons_has_decimal_commas_unless_a_column_is_ambiguous(
+    cells: list[str], values: list[Any] | None
+) -> None:
+    found = read("k;v\n" + "".join(f"k;{cell}\n" for cell in cells))
+    assert [row["v"] for row in found] == (values or cells)
+
+
+def test_a_point_may_group_thousands_only_in_a_table_that_may_have_decimal_commas() -> None:
+    assert read("a\tb\n1.5\t1.234\n") == [{"a": 1.5, "b": 1.234}]
+    assert read("a\tb\n1,5\t1.234\n") == [{"a": 1.5, "b": "1.234"}]
+    with pytest.raises(InvalidTable, check=transcribed("line 2", "'1.234'", "decimal_comma")):
+        read("a;b\nx;1.234\n", types={"b": "number"})
+    assert read("a;b\nx;1.234\n", types={"b": "decimal_comma"}) == [{"a": "x", "b": 1234}]
+
+
+def test_versions_retain_their_trailing_zeros() -> None:
+    assert [row["App version"] for row in read("App version\n1.9\n1.10\n")] == ["1.9", "1.10"]
+    found = read("k,v\nk,1.10\n" + "k,2.25\n" * 5000 + "k,1.1\n")
+    assert (found[0]["v"], found[-1]["v"]) == ("1.10", "1.1")
 
 
 def test_a_column_that_turns_out_to_be_text_retains_its_original_cells() -> None:
@@ -223,7 +270,7 @@ def test_a_line_far_down_has_its_number() -> None:
 
 
 def test_options_resolve_ambiguity() -> None:
-    assert read("a;b,c;d\n1;2,3;4\n", delimiter=";") == [{"a": 1.0, "b,c": "2,3", "d": 4.0}]
+    assert read("a;b,c;d\n1;2,3;4\n", delimiter=";") == [{"a": 1.0, "b,c": 2.3, "d": 4.0}]
     assert read("Shop,7\nDay,8\n\na,b\n1,2\n", header=4) == NUMBERS[:1]
     assert read("1,2\n3,4\n", header=0) == [
         {"column_1": 1.0, "column_2": 2.0},
