@@ -150,6 +150,7 @@ class Execution:
     business_key: str | None = None  # a digest if it may be personal data
     starts_at: str | None = None  # set while a delayed, debounced or batched execution waits
     calls_total: int | None = None  # None unless it runs a code workflow
+    warnings: tuple[str, ...] = field(default=(), compare=False)  # set by a start with an inline workflow
 
     eta = RenamedField[ExpectedTime | None]()
 

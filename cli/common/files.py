@@ -14,7 +14,14 @@ import click
 from cli.common import exits
 from cli.ui.wait_notices import waiting_for
 from node.language.loading.json_positions import TextPosition
-from node.language.loading.source import SourceFormat, SourceInvalid, WorkflowSource, decode_text, read_source
+from node.language.loading.source import (
+    SourceFormat,
+    SourceInvalid,
+    WorkflowSource,
+    decode_text,
+    read_source,
+    require_language,
+)
 from thaiyyal.files import File
 
 # A node accepts at most 10 MiB. Checking here lets the error name the file.
@@ -54,7 +61,15 @@ def read_workflow_file(path: str) -> WorkflowSource:
             f"{path}` (in a project, `apply` or `dev`), and then use their IDs, as in `thaiyyal-node run --id ID`",
             exits.USAGE,
         )
-    return read_object(path, "a workflow is a JSON object")
+    return checked_for_language(path, read_object(path, "a workflow is a JSON object"))
+
+
+def checked_for_language(path: str, source: WorkflowSource) -> WorkflowSource:
+    """Return a workflow's source. Raises `InvalidDocumentFile` if it is YAML and has no `language`."""
+    try:
+        return require_language(source)
+    except SourceInvalid as error:
+        raise InvalidDocumentFile(path, error.message, error.position) from None
 
 
 def json_named_after_file(path: str, source: WorkflowSource) -> str:

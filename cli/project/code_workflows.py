@@ -40,4 +40,4 @@ def add_code_workflows(folder: WorkflowFolder, packages: Sequence[CodePackage], 
             text = json.dumps(workflow.definition)
             tree = normalized_tree(str(path), with_node_labels(text, on) if on else text)
             source, own = WorkflowSource(text, text, workflow.definition), frozenset(described.runnable)
-            folder.files[id] = WorkflowFile(path, source, tree, {}, b"", code.package, own, places)
+            folder.files[id] = WorkflowFile(path, source, tree, {}, b"", code.package, own, places=places)

@@ -23,8 +23,8 @@ from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage, read_steps, workflow_modules
 from cli.triggers.calendar_builder import make_calendar
 from cli.workflows.definition_files import form_of
+from cli.workflows.findings import describe_problem
 from cli.workflows.folder_files import WorkflowFolder, read_folder
-from cli.workflows.folder_plan import describe_problem
 from node import clocks
 from node.api.requests.bodies import encode_raw_json, reader_of
 from node.authorization.policies import AccessPolicy, PoliciesInvalid, parse_policies

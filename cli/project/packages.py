@@ -21,8 +21,6 @@ from cli.workflows.folder_files import WorkflowFile
 from cli.workflows.folder_plan import (
     ResourceItem,
     WorkflowValidator,
-    describe_problem,
-    describe_workflow_problem,
 )
 from node.coordinator.interface.resources import KINDS
 from node.coordinator.payload_validation import CheckReport, check_payload
@@ -115,10 +113,13 @@ class ProjectPackages(WorkflowValidator):
         versions.pop(_LOADED, None)
         return with_packages(tree, versions) if versions else tree
 
-    async def problems(self, file: WorkflowFile) -> list[str]:
+    async def findings(self, file: WorkflowFile) -> tuple[list[str], list[str]]:
         if (report := await self._check_locally(file.tree)) is None:
-            return await super().problems(file)
-        return [describe_workflow_problem(file, each.path, each.message) for each in report.problems]
+            return await super().findings(file)
+        return (
+            [file.describe(each.path, each.message) for each in report.problems],
+            [f"{each.path}: {each.message}" for each in report.warnings],
+        )
 
     def _step_types(self, file: WorkflowFile) -> set[str]:
         """Return the custom step types of a workflow, except those that its own code declares."""
@@ -225,9 +226,7 @@ class ProjectPackages(WorkflowValidator):
         for index, node in enumerate(nodes if isinstance(nodes, list) else ()):
             for name in sorted(custom_step_types_in({"nodes": [node]}) & old):
                 text = f"no file in steps/ declares {name} any more; restore the file, or remove this step"
-                workflows.problems.append(
-                    describe_problem(file.path, file.source, f"nodes[{index}].type", text)
-                )
+                workflows.problems.append(file.describe(f"nodes[{index}].type", text))
                 workflows.invalid.add(id)
 
     def _with_own_version(self, file: WorkflowFile) -> WorkflowFile:

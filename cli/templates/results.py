@@ -25,8 +25,9 @@ def write_workflow(path: Path, workflow: Any) -> None:
     model = read_bytes(str(path), file_bytes_max) if path.is_file() else b""
     before = text_of(str(path), model).replace("\r\n", "\n") if model else ""
     if form_of(path) == "yaml":
-        from node.language.versions.yaml_layout import as_yaml, merge_yaml_text
+        from node.language.versions.yaml_layout import as_yaml, merge_yaml_text, with_language
 
+        tree = with_language(tree)
         new = as_yaml(tree, before)
         try:
             base = as_yaml(parse_tree(read_source(before, "yaml").json), before)

@@ -11,7 +11,7 @@ import click
 
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import read_object, read_workflow_file
+from cli.common.files import read_object
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, yes_option
 from cli.templates.answers import (
@@ -339,7 +339,7 @@ def _write(path: Path, plan: JsonObject) -> None:
     """Write the updated workflow. Exits if the file has unregistered edits, which would be lost."""
     workflow: dict[str, Any] = plan["workflow"]
     if path.exists():
-        written = normalized_tree(str(path), read_workflow_file(str(path)).json)
+        written = normalized_tree(str(path), read_object(str(path), "a workflow is a JSON object").json)
         before = payload_tree(plan["before"])
         if "packages" not in written and "packages" in before:  # the cluster added these pins
             del before["packages"]

@@ -7,5 +7,6 @@ folder_plan.py        compares a folder, read by folder_files.py, with the clust
 folder_apply.py       sends a plan to the cluster
 diff_and_merge.py     `workflows diff` and `merge`, which also work as Git drivers
 definition_files.py   normalizes and rewrites workflow files
+findings.py           prints problems and warnings with their file and line
 data_flow.py          `workflows show --data`
 """

@@ -21,7 +21,7 @@ from cli.common.files import (
     InvalidDocumentFile,
     file_bytes_max,
     read_bytes,
-    read_workflow_file,
+    read_object,
 )
 from cli.common.node_calls import call_node
 from cli.common.options import complete_file_path, json_option, node_option, parse_workflow_ref
@@ -121,7 +121,7 @@ def _side(name: str, addresses: list[str], wanted: set[str], *, is_local: bool) 
     if name.endswith(".py") and Path(name).is_file():
         return _Side(name, _function_in(Path(name), wanted))
     if _is_file(name):
-        source = read_workflow_file(name)
+        source = read_object(name, "a workflow is a JSON object")
         check_workflow(name, source)
         return _Side(name, parse_tree(source.json) if is_local else normalized_tree(name, source.json))
     id, pin = parse_workflow_ref(name)

@@ -75,6 +75,8 @@ class PlanApplier:
             if item.action == "adopt" and refusal.status == 403:  # The workflow already matches its file.
                 self._results[item.id] = {"result": "none"}
                 return
+            if item.file and item.file.locate_refusal(refusal):
+                raise
             for index, path in enumerate(item.file.signatures if item.file else ()):
                 refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
             refusal.detail = one_line(f"{item.file.path if item.file else item.id}: {refusal.detail}")
@@ -120,8 +122,7 @@ class PlanApplier:
         self._results[item.id] = {"result": result, "registered_version": version.version}
         if item.action != "adopt" or seen is None or seen.version != version.version:
             self._report(f"{item.id}@{version.version} is {state}")
-        for text in version.warnings:
-            note(one_line(f"warning: {item.id}: {text}"))
+        file.print_warnings(version.warnings)
 
     async def _delete(self, item: FolderSyncItem) -> None:
         try:

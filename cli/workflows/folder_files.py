@@ -18,11 +18,12 @@ from urllib.parse import unquote
 
 from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
-from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes, read_text
+from cli.common.files import InvalidDocumentFile, checked_for_language, file_bytes_max, read_bytes, read_text
 from cli.common.node_labels import with_node_labels
 from cli.project.layout import document_files, find_project
 from cli.ui.output import one_line
 from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
+from cli.workflows.findings import SourceFile
 from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
 from node.language.versions.difference import Tree
 from thaiyyal.api.access.signing import reject_private_key, signature_text
@@ -36,26 +37,18 @@ _subfolders_max: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
-class WorkflowFile:
+class WorkflowFile(SourceFile):
     """A workflow file. `tree` is the definition to register, and `signed` is its exact bytes if it has signatures.
 
     For a workflow function, `path` is its Python file, and `package` is the name of the package with its code,
     which provides `own_step_types`.
     """
 
-    path: Path
-    source: WorkflowSource
     tree: Tree
     signatures: Mapping[str, str]
     signed: bytes
     package: str = ""
     own_step_types: frozenset[str] = frozenset()
-    places: tuple[tuple[Path, int], ...] = ()  # the file and line of each step of a workflow function
-
-    def place_of(self, field_path: str) -> tuple[Path, int]:
-        """Return the place of the call that a field of a code workflow belongs to, or else that of its function."""
-        step = re.match(r"nodes\[(\d+)\]", field_path)
-        return self.places[int(step[1]) if step else 0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +56,7 @@ class WorkflowFolder:
     """The workflow files of a folder, by ID.
 
     `others` has the JSON and YAML files that are not workflows. `problems` describes the invalid files, and `invalid`
-    has their IDs, as far as they are known.
+    has their IDs, as far as they are known. `ids` has the ID of every file that could be parsed.
     """
 
     path: Path
@@ -71,6 +64,7 @@ class WorkflowFolder:
     others: dict[str, Path] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
     invalid: set[str] = field(default_factory=set)
+    ids: dict[Path, str] = field(default_factory=dict)
 
 
 def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
@@ -82,7 +76,7 @@ def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
         id = id_of(each)
         try:
             source = source_in(each)
-            id = (in_project and declared_id(source)) or id
+            id = folder.ids[each] = (in_project and declared_id(source)) or id
             if not in_project and not is_workflow(source.value):
                 folder.others[id] = each
             elif id in folder.files:
@@ -179,7 +173,7 @@ def _file(
         raise InvalidDocumentFile(
             name, f"rename the file, because its name is the workflow's ID, and {rule}", None
         )
-    check_workflow(name, source)
+    check_workflow(name, checked_for_language(name, source))
     own = normalized_tree(name, source.json)
     tree = normalized_tree(name, with_node_labels(source.json, on)) if on else own
     if not signature_paths:

@@ -5,19 +5,16 @@ cli/project/plan.py adds the other resources of a project to the plan.
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
-from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
 from cli.workflows.folder_files import WorkflowFile, WorkflowFolder, exit_on_problems, unread_files
-from node.language.loading.source import WorkflowSource
 from node.language.versions.calls import (
     describe_breakage,
     find_sub_workflow_calls,
@@ -149,34 +146,18 @@ class WorkflowValidator:
         """Return the definition with the package versions that registering it would pin."""
         return await with_resolved_packages(self.client, tree)
 
-    async def problems(self, file: WorkflowFile) -> list[str]:
+    async def findings(self, file: WorkflowFile) -> tuple[list[str], list[str]]:
+        """Return the formatted problems of a file, and its warnings as `PATH: message`."""
         try:
             response = await self.client.validate(as_json(file.tree))
         except ApiError as refusal:
             if refusal.status not in (400, 413, 422):
                 raise
-            return [f"{file.path}: {refusal.detail}"]
-        return [
-            describe_workflow_problem(file, each["path"], each["message"]) for each in response["problems"]
-        ]
-
-
-def describe_workflow_problem(file: WorkflowFile, field_path: str, message: str) -> str:
-    """Format a problem with a workflow's definition. For a workflow function, the line is that of the call."""
-    if not file.package:
-        return describe_problem(file.path, file.source, field_path or "workflow", message)
-    path, line = file.place_of(field_path)
-    if argument := re.match(r"nodes\[\d+\]\.data\.(.+)", field_path):
-        # An argument that the function computes is a template in the definition.
-        advice = "must be a literal or a module-level constant, without a template"
-        message = f"{argument[1]}: {message.replace('cannot be a template', advice)}"
-    return f"{path}:{line}: {message}"
-
-
-def describe_problem(path: Path, source: WorkflowSource, field_path: str, message: str) -> str:
-    """Format a problem in a file as `FILE:LINE:COLUMN: FIELD: message`."""
-    place = source.position_of(field_path)
-    return f"{path}{f':{place.line}:{place.column}' if place else ''}: {field_path}: {message}"
+            return [f"{file.path}: {refusal.detail}"], []
+        return (
+            [file.describe(each["path"], each["message"]) for each in response["problems"]],
+            [f"{each['path']}: {each['message']}" for each in response["warnings"]],
+        )
 
 
 def describe_missing_secret(name: str, file: str) -> str:
@@ -220,9 +201,14 @@ async def plan_valid_workflows(
             _plan_new(item, item.file, without_file, options)
         else:
             await _compare(validator, item, item.file, options)
-        if item.action == "register" and (problems := await validator.problems(item.file)):
+        if item.action == "none":
+            continue
+        problems, warnings = await validator.findings(item.file)
+        if problems:
             folder.problems.extend(problems)
             folder.invalid.add(item.id)
+        if not options.is_dev:  # `dev` plans repeatedly, so it prints them only when it registers the file.
+            item.file.print_warnings(warnings)
     items = [item for item in items if item.id not in folder.invalid]
     await _find_broken_callers(client, items, options)
     if any(item.action == "delete" for item in items):

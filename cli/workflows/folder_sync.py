@@ -150,11 +150,7 @@ async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Wo
 def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
     """Return the file path for each workflow, reusing its existing file if it has one."""
     paths: dict[str, Path] = {}
-    ids = (
-        {file.path: id for id, file in read_folder(folder, {}).files.items()}
-        if is_project_workflows(folder)
-        else {}
-    )
+    ids = read_folder(folder, {}).ids if is_project_workflows(folder) else {}
     for path in filter(form_of, sorted({*ids, *(list_folder_files(folder) if folder.exists() else ())})):
         id = ids.get(path) or id_of(path)
         if paths.setdefault(id, path) != path and id in found:
@@ -183,7 +179,10 @@ def _check_letter_case(addresses: list[str], paths: dict[str, Path], found: dict
 
 def _text_for(path: Path, tree: Tree) -> str | None:
     """Return the text to write to the file, or None if it already has this definition."""
-    model = ""
+    from node.language.versions.yaml_layout import as_yaml, with_language  # YAML is slow to import
+
+    model, is_yaml = "", form_of(path) == "yaml"
+    tree = with_language(tree) if is_yaml else tree
     if os.path.exists(path):
         with suppress(InvalidDocumentFile):
             source = source_in(path)
@@ -191,9 +190,7 @@ def _text_for(path: Path, tree: Tree) -> str | None:
             if _matches_registered(normalized_tree(str(path), source.json), tree):
                 return None
             model = source.text
-    if form_of(path) == "yaml":
-        from node.language.versions.yaml_layout import as_yaml  # YAML is slow to import
-
+    if is_yaml:
         return as_yaml(tree, model)
     return format_json_like(tree, model) if model else json_of(tree, "  ") + "\n"
 

@@ -275,7 +275,7 @@ class Client:
             ended = await self.wait(execution.id, timeout_s=left_s)
         except WaitTimeout as timeout:
             ended = timeout.execution
-        return replace(ended, deduplicated=execution.deduplicated)
+        return replace(ended, deduplicated=execution.deduplicated, warnings=execution.warnings)
 
     async def run(
         self,

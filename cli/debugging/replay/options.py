@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
@@ -13,6 +14,7 @@ from cli.common import exits
 from cli.common.files import read_workflow_file
 from cli.debugging.time_travel.command_parser import DebugCommandError, StepTarget, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
+from cli.workflows.findings import SourceFile
 from node.features.debugging.replay.change import MockResponse
 from node.features.debugging.replay.runners.messages import DefinitionCheckResult
 from node.language import codec
@@ -84,11 +86,10 @@ class ChangedWorkflowFile(NamedTuple):
 
     def validation_error(self, checked: DefinitionCheckResult) -> exits.Stop:
         """Return an error that lists each problem with its line, as `validate` does."""
-        lines = []
-        for path, message in checked.problems or [("", checked.error)]:
-            place = self.source.position_of(path)
-            at = "" if place is None else f":{place.line}:{place.column}"
-            lines.append(escape_unprintable(f"{self.path}{at}: {path or 'workflow'}: {message}"))
+        file = SourceFile(Path(self.path), self.source)
+        lines = [
+            escape_unprintable(file.describe(*each)) for each in checked.problems or [("", checked.error)]
+        ]
         return exits.Stop("\n".join(lines), exits.NOT_OK)
 
 

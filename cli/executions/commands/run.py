@@ -38,6 +38,7 @@ from cli.common.options import (
 from cli.common.read_options import why_option
 from cli.executions.progress import fetch_access_denials, finish, follow
 from cli.ui.output import StepCount, print_json
+from cli.workflows.findings import SourceFile, located_refusals
 from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
@@ -169,6 +170,7 @@ def command(
     text: str | None = None
     inputs: dict[str, Any] | None = pairs
     local_packages = None
+    origin: SourceFile | None = None
     if file is not None and file.endswith(".py") and local and sample_file is None:
         from cli.executions.local_packages import LocalPackages
         from node.language.versions.layout import as_json as json_of
@@ -177,9 +179,11 @@ def command(
         function, *more = local_packages.workflows_in(Path(file)).values()
         if more:
             raise click.UsageError(f"{file} has several workflows; deploy it, and choose one with --id")
+        origin = function
         text, inputs = json_of(function.tree), apply_declared_types(pairs, function.source.value)
     elif file is not None:
         source = read_workflow_file(file)
+        origin = SourceFile(Path(file), source)
         text, inputs = json_named_after_file(file, source), apply_declared_types(pairs, source.value)
     if (local or sample_file is not None) and (business_key or on_conflict or start_at):
         raise click.UsageError(
@@ -271,6 +275,8 @@ def command(
                     (str(problem["path"]) for problem in refusal.problems), text
                 )
             raise
+        if origin is not None:
+            origin.print_warnings(execution.warnings)
         if no_wait:
             return execution
         execution = await follow(client, execution, count, as_json=as_json, lines=False)
@@ -278,7 +284,8 @@ def command(
             refusals.extend(await fetch_access_denials(client, execution))
         return execution
 
-    execution = call_node(addresses, work)
+    with located_refusals(origin):
+        execution = call_node(addresses, work)
     if no_wait:
         if as_json:
             print_json(execution.raw)

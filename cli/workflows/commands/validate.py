@@ -31,6 +31,7 @@ from cli.common.options import complete_file_path, json_option, node_option
 from cli.project.layout import find_project, source_files
 from cli.ui.hints import with_program_name
 from cli.ui.output import err_console, note, out_console, print_json
+from cli.workflows.findings import SourceFile, format_finding
 from node.language.loading.json_positions import TextPosition
 
 if TYPE_CHECKING:
@@ -136,8 +137,7 @@ def _python_reports(file: str, modules: tuple[str, ...], *, cluster: bool) -> li
     for id, workflow in workflows.items():
         report = {"file": file, "workflow_id": id, **check(as_json(workflow.tree))}
         for found in (*report["problems"], *report["warnings"]):
-            path, line = workflow.place_of(found["path"])
-            found |= {"file": str(path), "line": line, "column": 1}
+            found |= workflow.locate(found["path"]) | {"column": 1}
         reports.append(report)
     return reports
 
@@ -184,29 +184,20 @@ def _validate_on_cluster(addresses: list[str], payload: str) -> Mapping[str, Any
 
 def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, Any]) -> dict[str, Any]:
     """Build a file's report by adding lines and columns to the findings of a validation response."""
-
-    def at(found: Mapping[str, Any], place: TextPosition | None) -> dict[str, Any]:
-        line, column = (place.line, place.column) if place else (None, None)
-        return {"path": found["path"], "line": line, "column": column, **found}
-
+    locate = SourceFile(Path(file), source).locate
     report = {
         "file": file,
         **{key: response[key] for key in ("valid", "runs", "steps_total", "integrations") if key in response},
     }
     for key in ("problems", "obstacles", "warnings", "unchecked"):
         if key in response:
-            report[key] = [at(found, source.position_of(found["path"])) for found in response[key]]
+            report[key] = [
+                {"path": found["path"], **locate(found["path"]), **found} for found in response[key]
+            ]
     return report
 
 
 def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
-    def line(found: Mapping[str, Any], what: str) -> None:
-        where = found.get("file", report["file"]) + (
-            f":{found['line']}:{found['column']}" if found["line"] is not None else ""
-        )
-        advice = f". {found['advice']}" if "advice" in found else ""
-        out_console().print(f"{where}: {what}{found['message']}{advice}")
-
     if report["valid"] and is_workflow:
         count = report["steps_total"]
         runs = {None: "", True: "; ready to run", False: "; cannot run on this cluster now"}[
@@ -220,9 +211,10 @@ def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
             f"{report['file']}: uses the {name} integration; to add it to a cluster: {advice}"
         )
     for found in (*report["problems"], *report.get("obstacles", ())):
-        line(found, f"{found['path'] or 'workflow'}: ")
+        problem = {"file": report["file"], **found, "path": found["path"] or "workflow"}
+        out_console().print(format_finding(problem, is_warning=False))
     for found in (*report["warnings"], *report.get("unchecked", ())):
-        line(found, f"warning: {found['path']}: " if found["path"] else "warning: ")
+        note(format_finding({"file": report["file"], **found}, is_warning=True))
 
 
 def _unreadable_file_report(file: str, error: InvalidDocumentFile) -> dict[str, Any]:

@@ -8,6 +8,7 @@ import shlex
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
@@ -45,9 +46,11 @@ from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
 from cli.workflows.definition_files import code_of
 from cli.workflows.diff_and_merge import diff_command, merge_command
+from cli.workflows.findings import SourceFile
 from cli.workflows.folder_sync import export_command
 from cli.workflows.migrations import migrate_command, migrations_command
 from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
+from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, read_source
 from thaiyyal.api.access.signing import reject_private_key, signature_text
 from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
@@ -115,7 +118,9 @@ def register_command(
             "--on would invalidate the signature; set `policy.labels` in the file, and sign it again"
         )
     texts = [read_key_or_signature(path, signature_text) for path in signatures]
-    content = _signed_file(file) if signatures else with_node_labels(_json_of(file), on)
+    signed = _signed_file(file) if signatures else b""
+    origin = SourceFile(Path(file), _signed_source(signed) if signed else read_workflow_file(file))
+    content = signed or with_node_labels(origin.source.json, on)
     if workflow_id is None and not name and file != "-":
         name = _name_of(file)
 
@@ -148,9 +153,14 @@ def register_command(
         for index, path in enumerate(signatures):
             refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
         refusal.problems = [each for each in refusal.problems if not each["path"].startswith("signatures[")]
+        if any(each["path"] == "file" for each in refusal.problems):
+            refusal.detail = f"{file}: {refusal.detail}"
+        else:
+            origin.locate_refusal(refusal)
         raise
     if workflow_id is None and name and isinstance(content, str):
         _warn_of_ignored_id(content, workflow.id)
+    origin.print_warnings(workflow.warnings)
     if as_json:
         print_json(_workflow_object(workflow))
         return
@@ -159,8 +169,6 @@ def register_command(
         note(one_line("packages: " + ", ".join(f"{package}=={version}" for package, version in pins.items())))
     for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
         note(line)
-    for text in workflow.warnings:
-        note(one_line(f"warning: {text}"))
     if (
         on
         and workflow.live_version == workflow.version
@@ -210,9 +218,12 @@ def _next_step_hint(workflow: Workflow, *, is_staged: bool) -> str:
     )
 
 
-def _json_of(file: str) -> str:
-    source = read_workflow_file(file)
-    return source.json
+def _signed_source(content: bytes) -> WorkflowSource:
+    """Parse a signed file, only to find the lines of problems. The node reports any syntax error."""
+    try:
+        return read_source(decode_text(content))
+    except SourceInvalid:
+        return WorkflowSource("{}", "{}", {})
 
 
 def _signed_file(file: str) -> bytes:

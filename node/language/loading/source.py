@@ -124,6 +124,22 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
     return WorkflowSource(text, found.json, json.loads(found.json), found.positions)
 
 
+def require_language(source: WorkflowSource) -> WorkflowSource:
+    """Return a workflow that is being submitted. Raises `SourceInvalid` if it is YAML and has no `language`.
+
+    The original engine never read YAML, so the default of version 1 is almost certainly not what the author means.
+    """
+    value = source.value
+    is_workflow = isinstance(value, dict) and any(key.lower() == "nodes" for key in value)
+    if source.positions is not None and is_workflow and value.get("language") is None:
+        raise SourceInvalid(
+            "a YAML workflow must state its language version: add the line `language: 2`, "
+            "or `language: 1` if it was written for the original engine",
+            source.position_of("language") or TextPosition(1, 1),
+        )
+    return source
+
+
 def explain_json_error(error: json.JSONDecodeError, text: str) -> str:
     """Return a friendly message for a common JSON mistake, or else the parser's own message."""
     if text.startswith("```", error.pos):

@@ -25,6 +25,13 @@ def as_yaml(tree: Any, model: str = "") -> str:
     return _emit(_events(tree), indent)
 
 
+def with_language(workflow: dict[str, Any]) -> dict[str, Any]:
+    """Return a workflow with its language version stated, which a YAML file requires."""
+    if workflow.get("language") is not None:
+        return workflow
+    return {**parse_tree('{"language": 1}'), **{key: workflow[key] for key in workflow if key != "language"}}
+
+
 def as_flow_yaml(value: Any) -> str:
     """Serialize a value as single-line YAML that is valid anywhere, including inside brackets."""
     begin = yaml.SequenceStartEvent(None, None, True, flow_style=True)

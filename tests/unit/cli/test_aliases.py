@@ -129,7 +129,7 @@ async def test_a_wrong_command_line_gets_an_error_with_the_current_names(command
     ("name", "text", "id"),
     [
         ("hello.json", '{"nodes": []}\n', "hello"),
-        ('say "hi".yaml', "nodes: []\n", 'say "hi"'),
+        ('say "hi".yaml', "language: 2\nnodes: []\n", 'say "hi"'),
         ("hello.json", '{"workflow_id": "greeting", "nodes": []}', "greeting"),
         ("63", '{"nodes": []}', None),  # The shell passes `<(…)` under such a name.
     ],

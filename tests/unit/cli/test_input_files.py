@@ -20,7 +20,7 @@ from tests.support.samples.dead_letters import shop
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
-YAML = """# one step
+YAML = """language: 1  # one step
 workflow_id: w
 inputs:
   order: {type: string}

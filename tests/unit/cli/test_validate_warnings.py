@@ -29,8 +29,8 @@ def test_a_warning_has_its_line_and_the_exit_status_is_0(
     with pytest.raises(SystemExit) as ended:
         main(["validate", late])
     assert ended.value.code == 0
-    shown = capsys.readouterr().out.replace("\n", "")
-    assert "valid, 2 steps" in shown
+    out, shown = (text.replace("\n", "") for text in capsys.readouterr())
+    assert "valid, 2 steps" in out
     assert "late.json:2:" in shown
     assert "warning: nodes[0].data: reads node.b" in shown
 
@@ -62,7 +62,7 @@ def test_a_file_that_is_not_a_workflow_is_not_reported_as_valid(
     file.write_text(content)
     with pytest.raises(SystemExit) as ended:
         main(["validate", str(file)])
-    [line] = capsys.readouterr().out.splitlines()
+    [line] = "".join(capsys.readouterr()).splitlines()
     assert (ended.value.code, line.partition(": ")[0], line) == (0, str(file), said)
 
 

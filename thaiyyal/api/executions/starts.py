@@ -99,7 +99,8 @@ class StartBatch:
             if left_s <= 0:
                 break
             if isinstance(result, Execution) and not result.is_terminal:
-                found[position] = replace(await wait(result.id, left_s), deduplicated=result.deduplicated)
+                ended = await wait(result.id, left_s)
+                found[position] = replace(ended, deduplicated=result.deduplicated, warnings=result.warnings)
         return found
 
     async def _upload_large_inputs(self, body: dict[str, Any], uploaded: dict[int, Any]) -> dict[str, Any]:

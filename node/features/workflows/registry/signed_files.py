@@ -16,7 +16,14 @@ import msgspec
 from node.api.requests.bodies import WorkflowId, without_lone_surrogates
 from node.errors import Problem, RequestInvalid
 from node.identity.sshsig import SshSignature
-from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, encoding_of, read_source
+from node.language.loading.source import (
+    SourceInvalid,
+    WorkflowSource,
+    decode_text,
+    encoding_of,
+    read_source,
+    require_language,
+)
 
 
 class SignedWorkflow(NamedTuple):
@@ -29,7 +36,7 @@ class SignedWorkflow(NamedTuple):
 def parse_signed_file(file: bytes) -> SignedWorkflow:
     """Parse a file from its bytes alone, because its name is not signed. Raises `RequestInvalid`."""
     try:
-        source = _source_of(decode_text(file))
+        source = require_language(_source_of(decode_text(file)))
     except SourceInvalid as error:
         raise _invalid(f"the signed file: {error}") from None
     if not isinstance(source.value, dict):

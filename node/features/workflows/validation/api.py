@@ -19,7 +19,7 @@ from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight
 from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
-from node.language.loading.source import SourceInvalid, decode_text, read_source
+from node.language.loading.source import SourceInvalid, decode_text, read_source, require_language
 from node.language.packages.pins import versions_of
 
 TAG: Final = "workflows"
@@ -121,10 +121,10 @@ async def validate(call: Call) -> ValidationReport:
 def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> ValidationReport:
     """Return the report for a YAML text, with lines and columns.
 
-    The report also has `workflow`, which is null if the text is not valid YAML.
+    The report also has `workflow`, which is null if the text is not valid YAML or has no `language`.
     """
     try:
-        source = read_source(decode_text(body), "yaml")
+        source = require_language(read_source(decode_text(body), "yaml"))
     except SourceInvalid as error:
         report = _report(CheckReport(False, str(error), (Problem("", str(error)),), loads=False))
         report.problems[0].locate(error.position)

@@ -106,22 +106,21 @@ async def _validate_yaml(served: Served, text: bytes, kind: str = "application/y
 
 
 async def test_a_workflow_in_yaml_is_validated_and_comes_back_as_json(served: Served) -> None:
-    text = b"nodes:\n  - {id: a, type: number, data: {value: 1}}\n  - {id: b, type: number, data: {value: 007}}\n"
-    report = await _validate_yaml(served, text, "text/yaml; charset=utf-8")
+    text = b"nodes:\n  - {id: a, type: number, data: {value: 1}}\n"
+    report = await _validate_yaml(served, b"language: 1\n" + text, "text/yaml; charset=utf-8")
     assert report["valid"]
     assert report["workflow"] == {
-        "nodes": [
-            {"id": "a", "type": "number", "data": {"value": 1}},
-            {"id": "b", "type": "number", "data": {"value": 7}},
-        ]
+        "language": 1,
+        "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],
     }
-    (warning,) = report["warnings"]
-    assert (warning["path"], warning["line"], warning["column"]) == ("nodes[1].data.value", 3, 41)
-    assert "007" in warning["message"]
+    report = await _validate_yaml(served, text)
+    assert (report["valid"], report["workflow"], "`language: 2`" in report["error"]) == (False, None, True)
 
 
 async def test_an_invalid_yaml_workflow_is_also_returned_as_json(served: Served) -> None:
-    text = "nodes: [{id: a, type: number, data: {value: 1}}]\nedges:\n  - source: a\n    target: x\n"
+    text = (
+        "nodes: [{id: a, type: number, data: {value: 1}}]\nedges:\n  - source: a\n    target: x\nlanguage: 1"
+    )
     report = await _validate_yaml(served, text.encode("utf-16"))
     assert not report["valid"]
     (problem,) = report["problems"]

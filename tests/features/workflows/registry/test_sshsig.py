@@ -178,13 +178,21 @@ def test_changes_by_git_or_an_editor_are_diagnosed(keys: dict[str, Key], signed:
     [
         codecs.BOM_UTF8 + FILE.replace(b"\n", b"\r\n"),
         FILE.decode().encode("utf-16"),
-        b"# refunds\r\nworkflow_id: refund\r\nnodes: []",
-        b"{workflow_id: refund, nodes: []}",
+        b"# refunds\r\nworkflow_id: refund\r\nlanguage: 2\r\nnodes: []",
+        b"{workflow_id: refund, language: 2, nodes: []}",
     ],
 )
 def test_a_file_means_the_same_however_it_is_saved(file: bytes) -> None:
     meant = parse_signed_file(file)
-    assert (meant.workflow_id, json.loads(meant.payload)) == ("refund", json.loads(FILE))
+    assert (meant.workflow_id, json.loads(meant.payload) | {"language": 2}) == (
+        "refund",
+        json.loads(FILE) | {"language": 2},
+    )
+
+
+def test_a_signed_yaml_file_needs_a_language() -> None:
+    with pytest.raises(RequestInvalid, match="language: 2"):
+        parse_signed_file(b"workflow_id: refund\nnodes: []")
 
 
 @pytest.mark.parametrize(
