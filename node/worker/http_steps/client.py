@@ -43,7 +43,7 @@ from node.language.steps.url_rules import (
     refusal_without_secrets,
     with_node_option,
 )
-from node.language.v2.steps.http import READ_METHODS
+from node.language.v2.steps.http import READ_METHODS, redirect_drops_write
 from node.worker.connections.resolver import (
     AddressLookup,
     addresses_behind_proxy,
@@ -61,8 +61,6 @@ header_bytes_max: Final = 64 * 1024  # per header line of a response
 headers_max: Final = 1024  # Header lines per response. Browsers also accept more than any server sends.
 
 _REDIRECTS: Final = frozenset((301, 302, 303, 307, 308))
-_BECOMES_GET: Final = {301: ("POST",), 302: ("POST",), 303: ("POST", "PUT", "PATCH", "DELETE", "OPTIONS")}
-"""The methods that become GET after a redirect (RFC 9110, section 15.4). Others keep their method and body."""
 _CROSS_ORIGIN_HEADERS: Final = frozenset(
     ("accept", "accept-language", "content-type", "idempotency-key", "traceparent", "tracestate")
 )
@@ -189,8 +187,11 @@ class AiohttpClient:
                 **_proxy_arguments(proxy),
             ) as response:
                 location = response.headers.get("Location", "")
-                if response.status in _REDIRECTS and location:
-                    exchange.redirect(response.status, location)
+                if (
+                    response.status in _REDIRECTS
+                    and location
+                    and exchange.redirect(response.status, location)
+                ):
                     continue
                 return await _read_response(exchange, response)
 
@@ -294,19 +295,26 @@ class _Exchange:
             headers["Authorization"] = basic_auth_header(name, password)
         return headers
 
-    def redirect(self, status: int, location: str) -> None:
-        """Advance to the target of a redirect. Raises `HttpFailed` after too many redirects."""
-        self.redirects += 1
-        self._shown_url = location
-        if self.redirects >= self.request.redirects_max:
+    def redirect(self, status: int, location: str) -> bool:
+        """Advance to the target of a redirect, or return False if the request would lose its method and body.
+
+        Raises `HttpFailed` after too many redirects.
+        """
+        if self.redirects + 1 >= self.request.redirects_max:
+            self._shown_url = location
             text = f"too many redirects (max {self.request.redirects_max})"
             raise HttpFailed(self.failure_text(text), retryable=False)
+        if redirect_drops_write(self.method, status):
+            return False
+        self.redirects += 1
+        self._shown_url = location
         self.url = uris.resolve(self.url, uris.escape_lone_percents(location))
-        if self.method in _BECOMES_GET.get(status, ()):
+        if status == 303 and self.method not in ("GET", "HEAD"):
             self.method, self.body = "GET", None
             self.headers = {
                 name: value for name, value in self.headers.items() if not name.lower().startswith("content-")
             }
+        return True
 
     def head_received(self) -> None:
         """Record that the headers have arrived, so that later failures are attributed to the body."""

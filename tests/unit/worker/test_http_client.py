@@ -456,8 +456,6 @@ def test_a_host_is_the_same_in_another_spelling(location: str, stay: bool) -> No
 @pytest.mark.parametrize(
     ("status", "method", "then"),
     [
-        (301, "POST", "GET"),
-        (302, "POST", "GET"),
         (303, "POST", "GET"),
         (303, "PUT", "GET"),
         (307, "POST", "POST"),
@@ -482,6 +480,19 @@ async def test_a_redirected_write_keeps_method_and_body_unless_its_status_says_o
     )
     assert (response.method, response.url, response.redirects) == (then, server.url("/b"), 1)
     assert received == [("GET", b"", None) if then == "GET" else (then, b"data", "text/csv")]
+
+
+@pytest.mark.parametrize("status", [301, 302])
+@pytest.mark.parametrize("path", ["/a", "/before"])
+async def test_a_redirect_that_would_turn_a_post_into_a_get_is_returned(
+    client: AiohttpClient, server: Server, status: int, path: str
+) -> None:
+    server.redirect("/before", "/a", 307)
+    server.redirect("/a", "/b", status)
+    server.text("/b", "the list of orders")
+    response = await client(HttpRequest("POST", server.url(path), LOCAL, body=b"data"))
+    assert (response.status, response.method, response.url) == (status, "POST", server.url("/a"))
+    assert response.headers["location"] == "/b"
 
 
 async def test_error_texts_show_no_password_and_at_level_2_no_query(client: AiohttpClient) -> None:

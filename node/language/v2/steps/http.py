@@ -15,6 +15,7 @@ from node.language.steps import uris
 from node.language.steps.base import (
     HttpFailed,
     HttpRequest,
+    HttpResponse,
     NamedClient,
     RunState,
     Services,
@@ -43,6 +44,7 @@ READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
 RETRYABLE_STATUSES = frozenset({408, 425, 429, 500, 502, 503, 504})
 _HEADERS_MAX = 100
+_SHOWN_URL_MAX = 500
 _TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # A valid header name.
 _ABSOLUTE = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _IGNORED_URL_CHARACTERS = re.compile(r"\A[\x00- ]+|[\t\r\n]+")
@@ -53,6 +55,14 @@ def method_of(data: Mapping[str, Any]) -> str:
     """Return the step's HTTP method. The default is POST if it has a form, and GET otherwise."""
     has_form = data.get("form") is not None or data.get("multipart") is not None
     return str(data.get("method") or ("POST" if has_form else "GET")).upper()
+
+
+def redirect_drops_write(method: str, status: int) -> bool:
+    """Return whether a redirect would turn a write into a GET, without confirming the write as a 303 does.
+
+    Other methods than POST keep their method and body after a 301 or 302 (RFC 9110, section 15.4).
+    """
+    return method == "POST" and status in (301, 302)
 
 
 async def run_http(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -88,7 +98,7 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
         is_retryable = response.status in RETRYABLE_STATUSES
         raise StepFailed(
             f"{request.method} {uris.redact_url(request.url, strict=True)} "
-            f"answered {response.status}: {preview_body(response)}"
+            f"answered {response.status}: {_redirect_problem(request, response) or preview_body(response)}"
             + _slash_hint(step, request.url, response.status),
             code="http_status",
             retryable=is_retryable,
@@ -108,6 +118,19 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
         return body
     status, headers = float(response.status), dict(response.headers)
     return {"status": status, "headers": headers, "body": body, "cookies": list(response.cookies)}
+
+
+def _redirect_problem(request: HttpRequest, response: HttpResponse) -> str:
+    """Explain why a redirect was not followed, or return "" for any other response."""
+    location = response.headers.get("location")
+    if not location or not redirect_drops_write(request.method, response.status):
+        return ""
+    target = uris.redact_url(uris.resolve(response.url or request.url, location), strict=True)
+    return (
+        f"the redirect to {target[:_SHOWN_URL_MAX]} was not followed, because the POST would become a GET without "
+        f"its body. If the endpoint has moved, set url to the new URL. If this service redirects after a successful "
+        f"write, add {response.status} to expected_statuses"
+    )
 
 
 def _slash_hint(step: Step, url: str, status: int) -> str:
