@@ -116,7 +116,7 @@ def run_locally(
         try:
             compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode(), packages)
             plan = compile_plan(definition, settings)
-            values = None if not inputs else codec.encode(from_json(dict(inputs)))
+            values = None if not inputs else codec.encode(from_json(dict(inputs), from_caller=True))
             bound = compiled.bind(values) if compiled.bind is not None else values
         except LoadError as error:
             raise _invalid_workflow_error(
@@ -238,7 +238,11 @@ async def _run_v1(
     metered: list[dict[str, float]] = []
     current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered, access))
     started = datetime.now(UTC).timestamp()
-    values = None if inputs is None else {name: from_json(value) for name, value in inputs.items()}
+    values = (
+        None
+        if inputs is None
+        else {name: from_json(value, from_caller=True) for name, value in inputs.items()}
+    )
     with waiting_for("the steps of the workflow, which run in this process"):
         result = await run_local_async(definition, values, services, execution_id=execution_id)
     if result.stage == "load" and result.error is not None:

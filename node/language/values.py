@@ -573,11 +573,12 @@ def with_floats(value: Value) -> Value:
     return value
 
 
-def from_json(data: Any) -> Value:
+def from_json(data: Any, *, from_caller: bool = False) -> Value:
     """Convert plain JSON data to a value.
 
     Numbers become floats, except for integers that float64 might not hold exactly. `{"$float": "NaN"}` becomes that
-    float, and `{"$bytes": …}` becomes `Bytes`.
+    float, and `{"$bytes": …}` becomes `Bytes`. With `from_caller`, a `$float` object stays an object, because a caller
+    could otherwise pass every check such as `amount > 1000` with NaN.
 
     Raises `TypeError` for data that is not JSON, and `OverflowError` for an integer with more than `INTEGER_DIGITS_MAX`
     digits.
@@ -588,11 +589,11 @@ def from_json(data: Any) -> Value:
     if kind is int:
         return float(data) if -INTEGER_EXACT_MAX <= data <= INTEGER_EXACT_MAX else normalize_integer(data)
     if kind is list:
-        return [from_json(item) for item in data]
+        return [from_json(item, from_caller=from_caller) for item in data]
     if kind is dict:
         if len(data) == 1 and type(name := data.get("$float")) is str and name in _FLOAT_NAMES:
-            return _FLOAT_NAMES[name]
+            return dict(data) if from_caller else _FLOAT_NAMES[name]
         if "$bytes" in data and (found := _bytes_of(data)) is not None:
             return found
-        return {key: from_json(item) for key, item in data.items()}
+        return {key: from_json(item, from_caller=from_caller) for key, item in data.items()}
     raise TypeError(f"{kind.__name__} is not JSON data")

@@ -156,7 +156,7 @@ def encode_raw_json(raw: bytes, location: str) -> bytes:
 def encode_json_value(data: Any, location: str) -> bytes:
     """Convert decoded JSON to the value encoding of the workflow language. Raises `ApiError`."""
     try:
-        return encode(from_json(data))
+        return encode(from_json(data, from_caller=True))
     except (CodecError, OverflowError, RecursionError) as error:
         raise invalid_value(location, str(error)) from None
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from node.language.values import INTEGER_DIGITS_MAX, JsonNumber, Value, from_json, parse_big_integer
+from node.language.values import JsonNumber, Value, parse_big_integer
 
 _SURROGATE_ESCAPE = re.compile(r"\\u[dD][89a-fA-F]")
 _SURROGATE = re.compile("[\ud800-\udfff]")
@@ -37,12 +37,6 @@ def _integer_or_float(text: str) -> float | int | str:
     return _float_or_text(text) if number is None else number
 
 
-def _integer_or_text(text: str) -> float | int | str:
-    if len(text) <= 15:
-        return float(text)
-    return int(text) if len(text) - (text[0] == "-") <= INTEGER_DIGITS_MAX else text
-
-
 _FLOATS = json.JSONDecoder(
     parse_float=_float_or_text, parse_int=_float_or_text, parse_constant=_reject_constant
 )
@@ -50,7 +44,7 @@ _EXACT = json.JSONDecoder(
     parse_float=_float_or_text, parse_int=_integer_or_float, parse_constant=_reject_constant
 )
 _NUMBERS = json.JSONDecoder(parse_float=JsonNumber, parse_int=JsonNumber, parse_constant=_reject_constant)
-_LEVEL2 = json.JSONDecoder(parse_int=_integer_or_text)
+_LENIENT = json.JSONDecoder(parse_float=_float_or_text, parse_int=_integer_or_float, parse_constant=str)
 
 _ACCEPTED: Final = "invalid value"
 """The result of `error_text` for text that Go's scanner accepts."""
@@ -64,10 +58,10 @@ def decode_floats(text: str) -> Value:
 def decode_exact(text: str, decoder: json.JSONDecoder = _EXACT) -> Value:
     """Decode a complete JSON document for language version 2. Numbers beyond float64 become strings.
 
+    The document is data from another system, so an object such as `{"$float": "NaN"}` stays an object.
     Raises `RecursionError` or `ValueError`, which is a `JSONDecodeError` if the error has a position.
     """
     value = decoder.decode(text)
-    value = from_json(value) if '"$' in text else value
     return _replace_surrogates(value) if _SURROGATE_ESCAPE.search(text) else value
 
 
@@ -94,13 +88,8 @@ def decode_numbers(text: str) -> Value:
 
 
 def decode_whole(text: str) -> Value:
-    """Decode a complete JSON document for language version 2, using `from_json`.
-
-    An integer with too many digits becomes a string. A number with a fraction or exponent that exceeds float64 becomes
-    infinite. Raises `ValueError` or `RecursionError`.
-    """
-    value = from_json(_LEVEL2.decode(text))
-    return _replace_surrogates(value) if _SURROGATE_ESCAPE.search(text) else value
+    """Decode a document like `decode_exact`, but accept `NaN` and `Infinity`, which become strings."""
+    return decode_exact(text, _LENIENT)
 
 
 def is_json(text: str) -> bool:

@@ -35,7 +35,7 @@ def to_value(document: bytes, *, older: bool = False) -> bytes:
     from node.language.values import from_json
 
     try:
-        value = encode(from_json(msgspec_json.decode(document)))
+        value = encode(from_json(msgspec_json.decode(document), from_caller=True))
         return to_legacy_encoding(value) if older else value
     except (DecodeError, CodecError, OverflowError, RecursionError, UnicodeError) as error:
         raise RequestInvalid(f"the body is not valid JSON: {error}", code="not_json", status=400) from None

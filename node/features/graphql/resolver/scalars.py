@@ -39,7 +39,7 @@ def _parse_value_literal(node: ValueNode) -> Any:
     while pending:
         each = pending.pop()
         if type(each) is float and not math.isfinite(each):  # it would be encoded as null
-            raise GraphQLError('a number is too large; in a variable, use {"$float": "+Inf"} for infinity')
+            raise GraphQLError("a number is too large; send it as a string")
         pending += each.values() if type(each) is dict else each if type(each) is list else ()
     return value
 

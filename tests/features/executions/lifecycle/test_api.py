@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import math
 from typing import Any
 
 import aiohttp
@@ -83,7 +82,7 @@ async def test_all_fields_of_a_start_reach_the_engine(served: Served) -> None:
     [request] = served.engine.requests
     assert json.loads(request.workflow or b"") == NUMBER
     inputs = decode(request.inputs or b"")
-    assert math.isnan(inputs.pop("nan"))
+    assert inputs.pop("nan") == {"$float": "NaN"}
     assert inputs == {"amount": 3.0, "deep": {"list": [1.0, "two", None, True]}}
     assert type(inputs["amount"]) is float
     assert (request.priority, request.tags, request.idempotency_key) == (9, {"team": "blue"}, "order-1")
@@ -150,9 +149,10 @@ async def test_a_header_that_is_no_utf_8_is_quoted_in_the_problem(served: Served
 async def test_non_finite_numbers_are_written_as_objects(served: Served) -> None:
     workflow = {
         "language": 2,
+        "inputs": {"x": {"type": "number", "default": {"$float": "-Infinity"}}},
         "nodes": [{"id": "a", "type": "expression", "data": {"expression": "inputs.x"}}],
     }
-    body = {"workflow": workflow, "inputs": {"x": {"$float": "-Infinity"}}, "wait_s": 60}
+    body = {"workflow": workflow, "wait_s": 60}
     _, execution = await post(served, "/v1/executions", body)
     assert execution["final_output"] == {"$float": "-Infinity"}
 

@@ -17,6 +17,7 @@ from node.language.steps.base import (
     Settings,
     StepFailed,
 )
+from node.language.v2.steps.http_response_bodies import body_value
 from tests.transcripts import transcribed
 from tests.unit.language.v2.step_runs import NOW, run_step
 
@@ -131,7 +132,24 @@ def test_an_invalid_json_response_shows_its_url_and_a_preview() -> None:
 
 def test_lone_surrogates_and_huge_numbers_in_a_response_are_tolerated() -> None:
     answer = Server(body=rb'{"name": "Ann \ud83d", "\ud83d\ude80": [1e400, 1%s]}' % (b"0" * 400))
-    assert run_http(answer, method="POST") == {"name": "Ann \ufffd", "🚀": [{"$float": "Infinity"}, 10**400]}
+    assert run_http(answer, method="POST") == {"name": "Ann \ufffd", "🚀": ["1e400", 10**400]}
+
+
+def test_objects_in_a_response_are_not_read_as_numbers_or_files() -> None:
+    server = Server(body=b'[{"$float": "NaN"}, {"$bytes": "AA=="}, NaN, -Infinity]')
+    assert body_value(server.answer) == [{"$float": "NaN"}, {"$bytes": "AA=="}, "NaN", "-Infinity"]
+
+
+@pytest.mark.parametrize("status", [301, 302])
+def test_a_redirected_post_fails_in_doubt_unless_the_status_is_expected(status: int) -> None:
+    server = Server()
+    server.answer = HttpResponse(status, {"location": "/x/?token=secret"}, b"")
+    failed = failure(server, {"method": "POST"})
+    assert (failed.code, failed.retryable, failed.in_doubt) == ("http_status", False, True)
+    assert failed.text == transcribed(f"{URL}/ ", "expected_statuses")
+    assert "secret" not in failed.text
+    result = run_http(server, method="POST", expected_statuses=[status], response="full")
+    assert result["headers"]["location"] == "/x/?token=secret"
 
 
 def test_a_full_response_has_status_headers_and_each_cookie() -> None:
