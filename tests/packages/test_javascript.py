@@ -30,6 +30,17 @@ async def test_files_dates_and_any_text_go_in_and_come_out():
     assert await run_step(run, given, code=code) == expected
 
 
+@pytest.mark.parametrize("number", [1234567890123456789, -(2**53) - 1, 2**60, 10**30 + 1])
+async def test_an_integer_that_javascript_would_round_is_refused(number):
+    with failing("invalid_data", "as a string"):
+        await run_step(run, {"rows": [{"id": number}]}, code="return 1")
+
+
+async def test_numbers_that_javascript_preserves_are_accepted():
+    given = [2**53 - 1, 1_767_225_600_123_000_000, 0.1234567890123456, 1e300, "1234567890123456789"]
+    assert await run_step(run, given, code="return input") == given
+
+
 async def test_a_script_may_wait_and_what_it_logs_is_printed(capsys):
     code = "await new Promise(go => setTimeout(go, 0)); console.log('n', {a: 1}); return 7 // the end"
     assert await run_step(run, code=code) == 7
@@ -52,6 +63,12 @@ async def test_a_script_is_isolated_from_earlier_scripts_and_from_the_host():
         ("throw {a: 1}", "script_failed", '^{"a":1}$'),
         ("const f = () => f(); f()", "script_failed", "^line 1: RangeError"),
         ("const a = {}; a.a = a; return a", "script_failed", "circular"),
+        ("return {total: 'n/a' * 2}", "script_failed", '"total" of the result is NaN'),
+        ("return 1 / 0", "script_failed", "^the result is Infinity"),
+        ("return [new Date('soon')]", "script_failed", "invalid Date"),
+        ("return {tags: new Set([1])}", "script_failed", "Array.from"),
+        ("return new Map([[1, 2]])", "script_failed", "Object.fromEntries"),
+        ("return Number('1234567890123456789')", "script_failed", "rounded"),
         ("let a;\nlet b = ;", "invalid_data", "line 2: SyntaxError"),
         ("if (input) {", "invalid_data", "line 1: SyntaxError"),
         ("return 'x'.repeat(9 << 20)", "result_too_large", "8 MiB"),

@@ -150,6 +150,9 @@ async def test_a_lost_command_is_in_doubt_and_the_next_step_connects_anew(server
 
 async def test_a_file_is_written_read_moved_and_deleted(server, step):
     await step(write, content := os.urandom(1_000_000), path="out/ä *.pdf")
+    for folder in ("out/", "out/."):
+        with failing("invalid_data"):
+            await step(move, path=folder, to="done/a.pdf")
     await step(move, path="out/ä *.pdf", to="done/a.pdf")
     got = await step(read, path=f"{server.home}/done/a.pdf")
     assert (got["file"], got["file"].type, got["size"]) == (content, "application/pdf", len(content))

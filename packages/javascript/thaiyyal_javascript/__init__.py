@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import secrets
 from datetime import date
 from typing import Any, Final
@@ -15,6 +16,7 @@ from thaiyyal_kit.bounds import invalid, result_bytes_max
 time_limit_s_max: Final = 300
 
 _OF_THE_STEP: Final[Any] = object()
+_MANY_DIGITS: Final = re.compile(r"[0-9]{16}")
 
 
 @step_type("javascript.run", effect="pure")
@@ -38,6 +40,11 @@ async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_
         given = json.dumps(value if input is _OF_THE_STEP else input, default=written, allow_nan=False)
     except ValueError as error:
         raise invalid("the input has a number that is not finite: put null in its place") from error
+    if _has_long_integer(given):
+        raise invalid(
+            "the input has an integer that is too long for JavaScript, which would round it: pass it as a string, "
+            "as in {{ text(input.id) }}, or leave it out of the `input` field"
+        )
     question = {"code": code, "input": given, "mark": mark, "result_bytes_max": result_bytes_max}
     answer = await answer_to(question, time_limit)
     for line in answer.get("lines", ()):
@@ -45,6 +52,11 @@ async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_
     if "error" in answer:
         raise StepFailed(answer["error"], code=answer["code"], retryable=False)
     try:
+        if _has_long_integer(answer["result"]):
+            text = (
+                "the result has an integer above 2^53, which JavaScript may have rounded: keep it as a string"
+            )
+            raise StepFailed(text, code="script_failed", retryable=False)
         return json.loads(
             answer["result"], object_hook=lambda each: base64.b64decode(each[mark]) if mark in each else each
         )
@@ -54,3 +66,11 @@ async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_
             code="result_too_large",
             retryable=False,
         ) from error
+
+
+def _has_long_integer(document: str) -> bool:
+    """Return whether a JSON document has an integer with more significant digits than a float64 is sure to hold."""
+    integers: list[str] = []
+    if _MANY_DIGITS.search(document):
+        json.loads(document, parse_int=integers.append)
+    return any(len(each.strip("-0")) > 15 and abs(int(each)) >= 2**53 for each in integers)

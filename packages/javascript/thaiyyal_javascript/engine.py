@@ -38,7 +38,12 @@ _AROUND: Final = r"""
   }
   return async (script, given, mark) => {
     const read = (_, value) => value?.[mark] === undefined ? value : Uint8Array.fromBase64(value[mark]);
-    const written = (_, value) => {
+    const written = function (key, value) {
+      const lost = typeof value === "number" && !Number.isFinite(value) ? `${value}: check the calculation`
+        : value === null && this[key] instanceof Date ? "an invalid Date: check its source, or return null"
+        : value instanceof Map ? "a Map: convert it with Object.fromEntries()"
+        : value instanceof Set ? "a Set: convert it with Array.from()" : "";
+      if (lost) throw `${key ? `the field ${stringify(key.slice(0, 80))} of ` : ""}the result is ${lost}`;
       if (value instanceof Uint8Array) return {[mark]: Uint8Array.prototype.toBase64.call(value)};
       return typeof value === "string" ? value.toWellFormed() : value;
     };

@@ -176,6 +176,13 @@ async def move(*, path: str, to: str, overwrite: bool = False, connection: Ssh) 
         to: The new path, including the file name.
         overwrite: Replace an existing file at the new path.
     """
+    if posixpath.basename(path) in (
+        "",
+        ".",
+    ):  # `inbox/{{ name }}` with an empty name would move the whole folder.
+        raise invalid(
+            f"{excerpt(path)!r} does not end with a name: give the name of the file or folder to move"
+        )
     with writing("the move"):
         async with _session(connection, path, to) as sftp:
             await sftp.lstat(path)

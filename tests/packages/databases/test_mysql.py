@@ -87,7 +87,7 @@ async def test_values_are_exact(db):
 
 
 async def test_json_that_is_read_and_written_back_is_unchanged(db):
-    texts = ['"123"', "null", None, '{"rate": 0.12345678901234567890}']
+    texts = ["[null]", '{"$json": "null"}', None, '{"rate": 0.125}']
     await db.command("alter table items add doc json")
     await db.execute("insert into items (doc) values (%(doc)s)", rows=[{"doc": text} for text in texts])
     rows = (await db.query("select doc from items order by id"))["rows"]
@@ -95,7 +95,7 @@ async def test_json_that_is_read_and_written_back_is_unchanged(db):
     copies = await db.column("select cast(doc as char) from items order by id")
     assert copies[:4] == copies[4:]
     from_postgres = [{"$json": "0.12345678901234567890"}]
-    assert await db.column("select %(doc)s", doc=from_postgres) == ["[0.12345678901234567890]"]
+    assert (await failure(db.column("select %(doc)s", doc=from_postgres))).code == "value_refused"
 
 
 async def test_an_array_is_a_list_after_in_and_otherwise_json(db):

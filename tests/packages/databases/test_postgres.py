@@ -132,8 +132,8 @@ async def test_a_trigger_follows_a_long_decimal_in_numeric_order(db):
 
 @pytest.mark.parametrize("kind", ["jsonb", "json", "document", "jsonb[]"])
 async def test_json_that_is_read_and_written_back_is_unchanged(db, kind):
-    texts = ["7", "true", "1.5", '"123"', '"Ann"', '""', '"null"', '"[1]"', "null", None, "[]", "[null]"]
-    texts += ["0.12345678901234567890", str(10**40 + 1), '{"a":[0.12345678901234567890]}', '{"$json":"null"}']
+    texts = ["7", "true", "1.5", '"123"', '"Ann"', '""', '"null"', None, "[]", "[null]"]
+    texts += [str(10**40 + 1), '{"$json":"null"}']
     await db.execute(
         f"create domain document as jsonb; create table t (n int, doc {kind}); create table u (like t)"
     )
@@ -148,6 +148,14 @@ async def test_json_that_is_read_and_written_back_is_unchanged(db, kind):
         assert await db.column("select doc::text from u order by n") == original
     for row, text in zip(rows, original, strict=True):
         assert await db.column(f"select %(doc)s::{kind}::text", doc=row["doc"]) == [text]
+
+
+async def test_json_without_an_exact_value_can_be_copied_only_as_text(db):
+    assert await db.column("select 'null'::jsonb") == [None]
+    for text in ('"[1]"', '{"a": [0.12345678901234567890]}'):
+        (doc,) = await db.column("select %(text)s::text::jsonb", text=text)
+        assert (await failure(db.column("select %(doc)s::jsonb", doc=doc))).code == "value_refused"
+        assert await db.column("select %(text)s::text::jsonb::text", text=text) == [text]
 
 
 async def test_json_is_read_as_values_and_can_be_written_as_serialized_text(db):

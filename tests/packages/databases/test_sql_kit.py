@@ -7,26 +7,30 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from tests.packages.failures import failing
 from thaiyyal_kit import pools
 from thaiyyal_kit.sql.json_values import dump_json, load_json
 
 
-@pytest.mark.parametrize("wrap_strings", [False, True])
 @pytest.mark.parametrize(
     "text",
     [
         "null",
         '"123"',
-        '"[1]"',
         r'"\ud800"',
-        "[null,1e-400,1e1000,0.12345678901234567890,123456789012345678901234567890]",
+        "[null,123456789012345678901234567890]",
         '{"$json":"null"}',
         r'[{"$json":"{\"$json\":\"1e-400\"}"},"{\"$json\":\"1e-400\"}"]',
-        '{"$json":1e-400}',
     ],
 )
-def test_json_is_written_as_it_was_read(text, wrap_strings):
-    assert dump_json(load_json(text, wrap_strings=wrap_strings)) == text
+def test_json_is_written_as_it_was_read(text):
+    assert dump_json(load_json(text)) == text
+
+
+@pytest.mark.parametrize("text", ['"123"', '"[1]"', "[1e-400]", "1e1000", '{"n":0.12345678901234567890}'])
+def test_a_value_that_was_read_as_a_wrapper_is_not_written(text):
+    with failing("value_refused", "as text"):
+        dump_json(load_json(text, wrap_strings=True))
 
 
 @pytest.mark.parametrize("hidden", ['"admin"', "true", "7", '1e-400,"role":"admin"', "{}", "null"])

@@ -44,6 +44,11 @@ class TestAsOtherDatabases(AnyDatabase):
     megabyte = "hex(zeroblob(500000))"
 
 
+async def test_an_object_that_looks_like_a_wrapper_is_never_unwrapped(db):
+    assert await db.column("select %(v)s", v={"$json": "null"}) == ['{"$json":"null"}']
+    assert (await failure(db.execute(INSERT, {"name": {"n": {"$json": "1e-400"}}}))).code == "value_refused"
+
+
 async def test_values_are_exact(db):
     for value in (2**63 - 1, 0.1, b"\0\xff", "a\0b", None):
         assert await db.column("select %(v)s", v=value) == [value]

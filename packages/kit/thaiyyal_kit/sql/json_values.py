@@ -1,7 +1,8 @@
-"""Converts the values of JSON columns so that a value that is read and written back stays the same.
+"""Converts the values of JSON columns.
 
-A part that has no exact workflow value is read as the wrapper `{"$json": "<its JSON text>"}`, and is unwrapped when it
-is written. Only wrappers that reading can produce are unwrapped, so untrusted data cannot hide other JSON in one.
+A part that would change if it were written back is read as the wrapper `{"$json": "<its JSON text>"}`. Writing never
+unwraps, because data from another source may have the same shape. An object that reading can produce is ambiguous, so
+writing it fails.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import json
 import re
 from typing import Any, Final
 
+from thaiyyal_kit.sql.sessions import Refused
 from thaiyyal_kit.values import json_text, number
 
 _KEY: Final = "$json"
@@ -21,27 +23,26 @@ _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{
 
 def load_json(text: str, *, wrap_strings: bool = False) -> Any:
     """Parse a JSON column. Set `wrap_strings` if the database takes every string parameter as JSON text."""
-    value = json.loads(text, parse_float=_load_number, parse_int=_load_number, object_hook=_load_object)
-    if value is None or (isinstance(value, str) and (wrap_strings or is_json_document(value))):
+    value = json.loads(text, parse_float=_load_number, parse_int=_load_number)
+    if isinstance(value, str) and (wrap_strings or is_json_document(value)):
         return {_KEY: json_text(value)}
     return value
 
 
 def dump_json(value: Any) -> str:
-    """Return the value as JSON text, with its wrappers replaced by their contents."""
-
-    def unwrap(wrapper: re.Match[str]) -> str:
-        inner: str = json.loads(wrapper[1])
-        if _NUMBER.fullmatch(inner) and isinstance(number(inner), str):
-            return inner
-        is_whole_value = len(wrapper[0]) == len(text)
-        if _WRAPPER.fullmatch(inner) or (is_whole_value and re.fullmatch(f"null|{_STRING}", inner)):
-            return inner
-        return wrapper[0]
-
+    """Return the value as JSON text. Raises `Refused` if it contains a wrapper that `load_json` can return."""
     text = json_text(value)
+    for wrapper in _WRAPPER.finditer(text):
+        inner: str = json.loads(wrapper[1])
+        is_long_number = _NUMBER.fullmatch(inner) and isinstance(number(inner), str)
+        if is_long_number or (len(wrapper[0]) == len(text) and re.fullmatch(_STRING, inner)):
+            raise Refused(
+                'a parameter contains {"$json": …}, which may be an object or a value that a query wrapped: to store '
+                "the object, pass toJson(value); to copy a JSON column, select it as text",
+                "value_refused",
+            )
     # An unpaired surrogate has no UTF-8 encoding, but JSON can hold it as an escape sequence.
-    return _WRAPPER.sub(unwrap, text).encode(errors="backslashreplace").decode()
+    return text.encode(errors="backslashreplace").decode()
 
 
 def is_json_document(text: str) -> bool:
@@ -58,10 +59,3 @@ def is_json_document(text: str) -> bool:
 def _load_number(text: str) -> Any:
     value = number(text)
     return {_KEY: text} if isinstance(value, str) else value
-
-
-def _load_object(fields: dict[str, Any]) -> dict[str, Any]:
-    """Wrap a stored object that looks like a wrapper, so that writing it does not change it."""
-    if len(fields) == 1 and isinstance(fields.get(_KEY), str):
-        return {_KEY: json_text(fields)}
-    return fields
