@@ -15,6 +15,8 @@ from node.coordinator.state.executions.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.feature_requirements import feature_requirements_of
 from node.language import codec
+from node.language.analysis.lint import lint_workflow
+from node.language.analysis.mistakes import find_mistakes
 from node.language.definition import Definition, LoadError
 from node.language.inputs import bind_inputs
 from node.language.loading import loader
@@ -61,6 +63,8 @@ def language_compiler(
             definition.required_labels,
             python_steps(plan),
             edge_input_usage_by_step(plan),
+            tuple(Problem(each.path, each.message) for each in find_mistakes(plan)),
+            tuple(Problem(each.path, each.message, "warning") for each in lint_workflow(plan)),
         )
 
     return compile_payload

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from node.coordinator.remote_step_types import PythonStep
-from node.errors import Conflict
+from node.errors import Conflict, Problem
 from node.feature_requirements import FeatureRequirement
 from node.language.analysis.state_uses import StateUse
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification
@@ -50,6 +50,8 @@ class CompiledDefinition:
     python_steps: tuple[PythonStep, ...] = ()
     # Parameters of the known Python functions, by step id.
     takes: Mapping[str, EdgeInputUsage] = field(default_factory=dict)
+    mistakes: tuple[Problem, ...] = ()  # They refuse a new definition, but a stored one still runs.
+    warnings: tuple[Problem, ...] = ()
 
 
 T = TypeVar("T")

@@ -112,6 +112,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     owner: str = ""  # The user on whose behalf an alert starts (leader/admission/deferred_starts.py).
     options: StartOptions | None = None  # From feature level 20. Its business key is plain text.
     is_failure_handler: bool = False  # From feature level 20. `owner` then becomes its initiator.
+    refuses_mistakes: bool = False  # With `workflow`: it is a new definition, and not from the original API.
 
     @property
     def signal(self) -> KeyedSignal | None:
@@ -335,12 +336,13 @@ class VersionStatus(Struct, frozen=True, array_like=True):
 
 
 class RegistrationOptions(Struct, frozen=True, array_like=True):
-    """Options that control whether and how a registration moves the `live` label."""
+    """Options of a registration, such as whether and how it moves the `live` label."""
 
     hold: bool = False
     reason: str = ""
     from_file: bool = False
     check_callers: bool = False
+    refuses_mistakes: bool = False  # It is a new definition, and not from the original API.
 
 
 class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):

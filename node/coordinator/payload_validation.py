@@ -1,8 +1,8 @@
 """Finds every problem in a workflow payload, with its location. `validate` shows these, and a start would fail on them.
 
 This covers loader errors (JSON, field types, required fields), planner errors (cycles, duplicate ids, dangling edges),
-and unknown step types, which would load but fail at run time. Warnings (node/language/analysis/lint.py) are reported
-separately and do not make a payload invalid.
+unknown step types, which would load but fail at run time, and mistakes (node/language/analysis/mistakes.py). Warnings
+(node/language/analysis/lint.py) are reported separately and do not make a payload invalid.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Protocol
 
 from node.errors import Problem
 from node.language.analysis.lint import lint_workflow
+from node.language.analysis.mistakes import find_mistakes
 from node.language.analysis.version_hints import is_version_2_type, needs_version_2
 from node.language.definition import Definition, LoadError
 from node.language.loading import loader
@@ -43,6 +44,7 @@ class CheckReport:
     steps_total: int = 0
     loads: bool = True  # False if the original Thaiyyal's decoder rejects the payload.
     warnings: tuple[Problem, ...] = ()  # Constructs that run but are probably mistakes.
+    # Also set if the only problems are mistakes, with which a stored definition still runs.
     plan: Plan | None = field(default=None, compare=False, repr=False)
 
 
@@ -76,7 +78,7 @@ def check_payload(
         definition = loader.load(raw, registry=registry, for_others=elsewhere is not None, packages=packages)
     except LoadError as error:
         return CheckReport(False, error.text, _problems(error), loads=False)
-    problems = [Problem(each.path, each.message) for each in definition.classification.problems]
+    problems: list[Problem] = []
     plan = None
     warnings: tuple[Problem, ...] = ()
     try:
@@ -86,12 +88,19 @@ def check_payload(
         problems += _problems(error)
     if definition.level == 1:  # Language version 2 rejects unknown types while loading.
         problems += _unknown_types(definition, {*registry, *step_names(packages)})
+    if problems or plan is None:
+        plan = None
+        problems += [Problem(each.path, each.message) for each in definition.classification.problems]
+    else:
+        problems += [Problem(each.path, each.message) for each in find_mistakes(plan)]
     problems = problems[:problems_max]
     steps_total = len(definition.steps)
     if not steps_total:
         warnings += _not_a_workflow_warning(raw)
     if problems:
-        return CheckReport(False, problems[0].message, tuple(problems), steps_total, warnings=warnings)
+        return CheckReport(
+            False, problems[0].message, tuple(problems), steps_total, warnings=warnings, plan=plan
+        )
     return CheckReport(True, "", (), steps_total, warnings=warnings, plan=plan)
 
 

@@ -35,6 +35,10 @@ class LoadError(WorkflowError):
         self.code = code
 
 
+ALWAYS_PORT: Final = "always"
+"""The version 2 port whose edges are followed whichever port the step chooses."""
+
+
 @dataclass(frozen=True, slots=True)
 class FlowEdge:
     """An edge of the workflow graph. Any `handle` other than None, even "", makes it conditional."""
@@ -42,6 +46,7 @@ class FlowEdge:
     source: str
     target: str
     handle: str | None = None
+    is_always: bool = False  # The payload names `ALWAYS_PORT`, which runs like an edge without a handle.
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +74,14 @@ class DeclaredClassification:
     steps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # () declassifies the result.
     item_subjects: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     paths: tuple[str, ...] = ()  # The location of each declaration in the payload.
-    ignored: tuple[ValidationIssue, ...] = ()  # `class` and `subject` keys that are treated as editor data.
+    ignored: tuple[ValidationIssue, ...] = ()  # `class` and `subject` keys that a stored version ignores.
     is_sure: bool = True  # see `Marks.is_sure`
     # Invalid tags and facts. A new submission is rejected, but a stored version still runs.
     problems: tuple[ValidationIssue, ...] = ()
     new_syntax_path: str = ""  # The first tag that releases below feature level 8 cannot load.
+    custom_classes: Mapping[str, str] = field(
+        default_factory=dict
+    )  # The path of each class that is not built in.
 
 
 NO_CLASSIFICATION: Final = DeclaredClassification()

@@ -287,7 +287,7 @@ async def _validate_payload(call: Call, payload: bytes) -> bytes:
     payload = payload.decode(errors="replace").encode()
     check = partial(call.node.check, packages=await call.node.catalog.shelf())
     report = await asyncio.to_thread(check, payload)
-    if not report.valid:
+    if report.plan is None:
         problems = [Problem(each.path, each.message, each.code) for each in report.problems]
         raise RequestInvalid(report.error, code="workflow_invalid", problems=problems)
     return payload

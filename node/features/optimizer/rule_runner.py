@@ -19,6 +19,7 @@ from node.features.optimizer.patches import PatchInvalid, apply_edits
 from node.features.optimizer.rules.rule import RuleContext
 from node.features.optimizer.safety import disturbs_function, disturbs_saga
 from node.features.optimizer.suggestion import RuleFinding
+from node.language.analysis.mistakes import find_mistakes
 from node.language.definition import LoadError
 from node.language.versions.fingerprint import definition_fingerprint
 
@@ -107,11 +108,11 @@ def rejection_reason(outline: WorkflowOutline, finding: RuleFinding) -> str:
     """Return why the finding must not be shown, or an empty string if it is valid."""
     try:
         payload = apply_edits(outline.payload, finding.edits)
-        after = outline.with_payload(payload).plan.definition
+        after = outline.with_payload(payload).plan
     except (PatchInvalid, LoadError) as error:
         return f"its patch is rejected: {error}"
-    if len(after.classification.problems) > len(outline.plan.definition.classification.problems):
-        return f"its patch is rejected: {after.classification.problems[-1].message}"
+    if (mistakes := find_mistakes(after)) and len(mistakes) > len(find_mistakes(outline.plan)):
+        return f"its patch is rejected: {mistakes[-1].message}"
     if definition_fingerprint(payload) == definition_fingerprint(outline.payload):
         return "its patch changes nothing"
     promise = finding.promise

@@ -34,7 +34,7 @@ EDGE: Final[Mapping[str, str]] = {
     "id": "Used only by editors.",
     "source": "The ID of the step where the edge starts.",
     "target": "The ID of the step where the edge ends.",
-    "sourceHandle": "The port of the source step. In language version 2, every step has an `error` port.",
+    "sourceHandle": "The port of the source step. In language version 2, every step has `error` and `always`.",
     "condition": "An old name for `sourceHandle`.",
     "targetHandle": "Used only by editors.",
 }

@@ -1,11 +1,8 @@
 """Parses and validates the `class` and `subject` tags of a workflow.
 
-Unknown keys at the top level and on steps belong to the editor, so a stored workflow may contain
-`"subject": "Weekly report"` or `"class": "wide box"`. An invalid tag is therefore an error only if the workflow clearly
-uses classification, through a subject or a class on an input. Otherwise it is ignored, and `validate` warns about it.
-
-Anything that releases below feature level 8 could load still loads, because they may have stored it. It is rejected
-only on submission (`DeclaredClassification.problems`).
+A stored workflow may contain `"subject": "Weekly report"` or `"class": "wide box"` as editor data, and must still load.
+An invalid tag is therefore rejected only on submission, through the `problems` and `ignored` fields of
+`DeclaredClassification`.
 """
 
 from __future__ import annotations
@@ -79,6 +76,7 @@ def read_classification(
         reader.is_sure or not step_classes,
         tuple(reader.problems) if reader.is_sure else (),
         reader.new_syntax_path,
+        reader.custom_classes,
     )
 
 
@@ -137,6 +135,7 @@ class ClassificationReader:
         self.paths: dict[str, None] = {}
         self.is_sure = False
         self.new_syntax_path = ""
+        self.custom_classes: dict[str, str] = {}
 
     def add_problem(self, path: str, message: str) -> None:
         self.problems.append(ValidationIssue(path, message))
@@ -168,6 +167,8 @@ class ClassificationReader:
             )
             return None
         self.paths[path] = None
+        for name in sorted(set(names) - {NONE, *BUILT_IN_CLASSES}):
+            self.custom_classes.setdefault(name, path)
         return tuple(sorted(set(names) - {NONE}))
 
     def subjects(self, path: str, given: Any, names: Sequence[str]) -> tuple[str, ...]:

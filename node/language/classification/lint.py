@@ -1,17 +1,13 @@
-"""Validation warnings about tags without effect, and about classified data that stays readable.
-
-See node/language/analysis/lint.py.
-"""
+"""Finds `class` and `subject` tags without effect, and classified data that stays readable."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
+from itertools import islice
 from typing import Final
 
-from node.language.classification.changes import tags_by_location
-from node.language.classification.declarations import EVERY_INPUT, NONE, built_in_of, looks_like_class
+from node.language.classification.declarations import EVERY_INPUT, NONE, looks_like_class
 from node.language.classification.propagation import ClassPropagator
 from node.language.classification.reads import ReadSet
 from node.language.definition import ValidationIssue
@@ -23,6 +19,7 @@ from node.language.v2.step_types import shape_of
 from node.language.v2.steps.respond import is_respond_step
 from node.language.v2.steps.tags import classified_tags_message
 
+hints_max: Final = 100
 _TIME: Final = "how long it waits"
 _SIGNAL: Final = {"name": "the name of a signal", "timeout": _TIME}
 _PLAINTEXT_FIELDS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -40,13 +37,10 @@ _BRANCH: Final = "which branch was taken"
 _PORT_BY_RESULT: Final = frozenset({"task", "http", "set", "visualization", "renderer"})
 
 
-def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
-    """Yield the classification warnings for a plan of either language version."""
-    if plan.level == 1:
-        yield from _check_level1_tags(plan)
-        return
-    for problem in plan.definition.classification.ignored:
-        yield ValidationIssue(problem.path, f"is ignored, and classifies nothing: {problem.message}")
+def check_ineffective_tags(plan: Plan) -> Iterable[ValidationIssue]:
+    """Report the tags of a version 2 workflow that would protect nothing."""
+    classification, declared = plan.definition.classification, plan.definition.inputs
+    yield from (*classification.problems, *classification.ignored)
     steps = sorted(plan.steps, key=lambda step: step.step.index)
     for step in steps:
         given = (step.step.raw or {}).get("class")
@@ -56,16 +50,32 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
                 "and type"
             )
             yield ValidationIssue(f"nodes[{step.step.index}].data.class", text)
+    for name in classification.inputs if declared else ():
+        if name not in declared and name != EVERY_INPUT:
+            text = f"reads the input {name!r}, which is not declared; correct the name, or declare the input"
+            yield ValidationIssue("subject", text)
+    if plan.classification is None or not classification.item_subjects:
+        return
+    propagator = ClassPropagator(plan, [plan.classification])
+    for step in steps:
+        flow = propagator.flows[step.index]
+        if flow.subjects and not propagator.classes_of(step, flow.reads):
+            text = (
+                f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "
+                "would remain readable and never be erased. Set a `class` on the input or step that produces the list"
+            )
+            yield ValidationIssue(f"nodes[{step.step.index}]", text)
+
+
+def check_readable_data(plan: Plan) -> Iterable[ValidationIssue]:
+    """Warn about classified data that a version 2 workflow reveals in part, cannot use, or cannot erase."""
     if plan.classification is None:
         return
-    if not plan.classification.is_sure:
-        yield from _check_unknown_classes(plan)
-        if not built_in_of(plan.classification.steps):
-            return
+    yield from _check_class_spelling(plan)
     yield from _check_subjects(plan)
     propagator = ClassPropagator(plan, [plan.classification])
     branching = {edge.source for edge in plan.definition.edges if edge.handle not in (None, ERROR_PORT)}
-    for step in steps:
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
         path, flow = f"nodes[{step.step.index}]", propagator.flows[step.index]
         for field, what, reads in _plaintext_fields(propagator, step):
             if classes := ", ".join(sorted(propagator.classes_of(step, reads))):
@@ -88,36 +98,26 @@ def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
         tag_reads = None if flow.declassifies else flow.parts.get("tags")
         if tag_reads is not None and (tag_classes := propagator.classes_of(step, tag_reads)):
             yield ValidationIssue(f"{path}.data.tags", classified_tags_message(sorted(tag_classes)))
-        if flow.subjects and not propagator.classes_of(step, flow.reads):
+
+
+def _check_class_spelling(plan: Plan) -> Iterable[ValidationIssue]:
+    """Warn about a class that resembles a built-in one. Only a node knows the classes that a tenant has defined."""
+    for name, path in islice(plan.definition.classification.custom_classes.items(), hints_max):
+        for similar in get_close_matches(name, BUILT_IN_CLASSES, n=1, cutoff=0.75):
             text = (
-                f"the items of {step.id!r} have a subject, but the list that they come from has no class, so it "
-                "remains readable and is never erased. Set a `class` on the input or step that produces the list"
+                f"a node refuses {name!r} unless the tenant has defined that class; did you mean {similar!r}?"
             )
             yield ValidationIssue(path, text)
 
 
-def _check_unknown_classes(plan: Plan) -> Iterable[ValidationIssue]:
-    classification = plan.definition.classification
-    for step in plan.definition.steps:
-        for name in classification.steps.get(step.id, ()):
-            if name not in BUILT_IN_CLASSES:
-                suggestions = get_close_matches(name, BUILT_IN_CLASSES, n=1, cutoff=0.75)
-                hint = "".join(f"; did you mean {each!r}?" for each in suggestions)
-                text = f"is ignored, and classifies nothing, unless the tenant has defined the class {name!r}{hint}"
-                yield ValidationIssue(f"nodes[{step.index}].class", text)
-
-
 def _check_subjects(plan: Plan) -> Iterable[ValidationIssue]:
-    classification, declared = plan.definition.classification, plan.definition.inputs
+    classification = plan.definition.classification
     if not classification.subjects and not classification.item_subjects:
         text = (
             "the workflow has classes but no `subject`, so `privacy find` and `privacy erase` find its executions "
             'only if a workflow with a subject started them. Add a data subject, such as "subject": "inputs.email"'
         )
         yield ValidationIssue(classification.paths[0], text)
-    for name in classification.inputs if declared else ():
-        if name not in declared and name != EVERY_INPUT:
-            yield ValidationIssue("subject", f"reads the input {name!r}, which is not declared")
 
 
 def _plaintext_fields(propagator: ClassPropagator, step: StepPlan) -> Iterable[tuple[str, str, ReadSet]]:
@@ -131,16 +131,3 @@ def _plaintext_fields(propagator: ClassPropagator, step: StepPlan) -> Iterable[t
     if step.type == "switch":
         whens = [case["when"] for case in data["cases"] if case.get("when") and not case.get("is_default")]
         yield "cases", _BRANCH, analyzer.expression_reads(step, map(compile_expression, whens))
-
-
-def _check_level1_tags(plan: Plan) -> Iterable[ValidationIssue]:
-    canonical = plan.definition.canonical
-    if b'"class"' not in canonical and b'"subject"' not in canonical:
-        return
-    for tag in tags_by_location(json.loads(canonical, parse_int=float)).values():
-        whole = ", as is all of `inputs`" if tag.path.startswith("inputs.") else ""
-        text = (
-            f'is ignored in language version 1{whole}; set "language": 2, or classify the data outside the workflow '
-            "with `thaiyyal-node privacy classify`"
-        )
-        yield ValidationIssue(tag.path, text)

@@ -1,22 +1,67 @@
-"""Validation warnings that are based on the type annotations of Python steps."""
+"""Finds arguments and result fields that do not match the signature of a Python step."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from difflib import get_close_matches
 from typing import Final
 
-from node.language.definition import Definition, ValidationIssue
+from node.language.definition import ValidationIssue
 from node.language.packages.schema_validation import unknown_name_hint, validate_against_schema
+from node.language.plan import Plan
+from node.language.policies.policy import misplaced_field_advice
 from node.language.v2.expressions.grammar import references_in
 
+hints_max: Final = 100
+"""The maximum number of spelling suggestions to compute, because they are slow."""
 _FOLLOWING_FIELD: Final = re.compile(r"\s*(?:\]\s*)?\??\.\s*([A-Za-z_]\w*+)(?!\s*\()")
 _ALWAYS_ALLOWED_FIELDS: Final = frozenset({"error", "failed_step", "length"})
 """Fields that any result may have. A failed step has an error value as its result."""
 
 
-def mistyped_fields(definition: Definition) -> Iterator[ValidationIssue]:
-    """Warn about mistyped fields of `--load` steps, which still receive them. For package steps they are errors."""
+def check_parameters(plan: Plan) -> Iterator[ValidationIssue]:
+    """Report custom function parameters without a value, and fields that match no parameter."""
+    definition, hints = plan.definition, 0
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        own = definition.parameters_of(step.step)
+        if own is None:
+            continue
+        name, parameters = own
+        data, path = definition.fields_of(step.step)
+        if not isinstance(data, Mapping):
+            continue  # A template supplies all arguments.
+        first = parameters.input_field
+        if first and step.sources and first in data:
+            text = (
+                f"is ignored: the parameter {first!r} of {name} receives its value from the edge that leads to "
+                f"{step.id!r}; remove the field or the edge"
+            )
+            yield ValidationIssue(f"{path}.{first}", text)
+        if first and not step.sources and first not in data and not parameters.input_optional:
+            text = f"{name} would receive null for {first!r}; add an edge to {step.id!r}, or set {first!r} in its data"
+            yield ValidationIssue(path, text)
+        known = [*parameters.fields, first] if first else parameters.fields
+        missing = [field for field in known if field not in data]
+        for field in data:
+            if field in known or field == "label" or field.startswith("_") or hints >= hints_max:
+                continue
+            hints += 1
+            suggestions = get_close_matches(
+                field[:200], missing, n=1, cutoff=0.85 if parameters.others else 0.75
+            )
+            if suggestions:
+                yield ValidationIssue(
+                    f"{path}.{field}", f"{name} has no parameter {field!r}; did you mean {suggestions[0]!r}?"
+                )
+            elif not parameters.others:
+                advice = misplaced_field_advice(field) or f"it takes {', '.join(known) or 'none'}"
+                yield ValidationIssue(f"{path}.{field}", f"{name} has no parameter {field!r}; {advice}")
+
+
+def mistyped_fields(plan: Plan) -> Iterator[ValidationIssue]:
+    """Report mistyped fields of `--load` steps. The loader has already rejected those of package steps."""
+    definition = plan.definition
     for step in definition.steps:
         name, parameters = definition.parameters_of(step) or ("", None)
         if parameters is None or definition.package_of(step):
@@ -27,12 +72,15 @@ def mistyped_fields(definition: Definition) -> Iterator[ValidationIssue]:
             yield ValidationIssue(each.path, f"according to the type annotations of {name}: {each.message}")
 
 
-def unknown_results(definition: Definition) -> Iterator[ValidationIssue]:
-    """Warn about `node.ID.FIELD` if that step's result type has no such field."""
+def unknown_results(plan: Plan) -> Iterator[ValidationIssue]:
+    """Report `node.ID.FIELD` if that step's result type has no such field."""
+    definition = plan.definition
     results = {
         step.id: own[1].result["properties"]
         for step in definition.steps
-        if (own := definition.parameters_of(step)) is not None and own[1].result.get("properties")
+        if (own := definition.parameters_of(step)) is not None
+        and own[1].result.get("properties")
+        and not own[1].result.get("additionalProperties")
     }
     for step in definition.steps if results else ():
         read = {

@@ -83,6 +83,13 @@ class PolicyInvalid(ValueError):
         self.path = path
 
 
+def misplaced_field_advice(name: str) -> str:
+    """Return where a key belongs that users put in a step's `data` by mistake, or "" for any other name."""
+    if name in ("class", "policy"):
+        return "it belongs next to the step's id and type, not in its data"
+    return "it belongs in the step's `policy`, not in its data" if name in STEP_FIELDS else ""
+
+
 def parse_policy(data: Any) -> StepPolicy:
     """Parse a step policy. Raises `PolicyInvalid` for unknown fields, wrong types and out-of-range values."""
     if not isinstance(data, dict):

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from node.language.classification.declarations import read_classification
-from node.language.definition import Definition, FlowEdge, InputSpec, LoadError, ValidationIssue
+from node.language.definition import ALWAYS_PORT, Definition, FlowEdge, InputSpec, LoadError, ValidationIssue
 from node.language.inputs import parse_inputs
 from node.language.loading.type_inference import infer_type
 from node.language.messages import StepPolicy
@@ -34,6 +34,7 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import DataTemplate, StepData, compile_template, with_fields
 from node.language.v2.facts import validate_facts
+from node.language.v2.ports import named_ports
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
@@ -62,6 +63,13 @@ def load(
         first = loader.problems[0]
         raise LoadError(f"{first.path}: {first.message}", loader.problems[:PROBLEMS_MAX])
     return definition
+
+
+def _with_always_port(edge: FlowEdge, source: Step) -> FlowEdge:
+    """Make an edge from the port `always` unconditional, unless a stored version has a branch of that name."""
+    if edge.handle != ALWAYS_PORT or ALWAYS_PORT in (named_ports(source) or ()):
+        return edge
+    return FlowEdge(edge.source, edge.target, None, is_always=True)
 
 
 def _quote(text: str) -> str:
@@ -107,6 +115,8 @@ class _Loader:
         flows = tuple(
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
+        if not self.problems:
+            flows = tuple(_with_always_port(edge, steps[seen[edge.source]]) for edge in flows)
         inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
         self.problems += find_label_conflicts(limits.labels, steps)
         classification = read_classification(tree, steps, self.problems)

@@ -33,6 +33,7 @@ from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
+    check_no_mistakes,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.leader.versions.registry import WorkflowRegistry
@@ -299,6 +300,8 @@ class StartHandler:
             if compiled is None:
                 compiled = await self._definition_cache.compiled(request.workflow)
             workflow_id, version = self._inline_workflows.identity(request, compiled)
+            if request.refuses_mistakes and earlier is None:
+                check_no_mistakes(self._replica.state, request.tenant, compiled)
             if compiled.written.paths or compiled.written.problems:
                 self._guard.check_definition(self._replica.state, request.tenant, workflow_id, compiled)
             if request.by is not None and request.by.asks:

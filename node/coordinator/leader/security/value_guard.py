@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from node.coordinator.definition_cache import CompiledDefinition
@@ -54,6 +54,10 @@ class ValueGuard(Extension):
             raise invalid_declarations(compiled)
         if compiled.control.marks is not None:
             raise Conflict(UNSUPPORTED)
+
+    def check_classes_exist(self, state: State, tenant: str, classes: Mapping[str, str]) -> None:
+        """Raise RequestInvalid unless the tenant has defined these data classes. Each maps to its path."""
+        raise Conflict(UNSUPPORTED)
 
     async def check_registration(
         self, state: State, keys: SignalEncryption | None, workflow_id: str, compiled: CompiledDefinition

@@ -1,4 +1,4 @@
-"""Checks that the cluster supports a definition, and that the caller may use its steps."""
+"""Checks that a definition has no mistakes, that the cluster supports it, and that the caller may use its steps."""
 
 from __future__ import annotations
 
@@ -8,9 +8,19 @@ from node.caller import Caller
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.command_log import check_level
 from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.state.state import State
-from node.errors import Conflict, Forbidden, Unavailable
+from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
 from node.feature_requirements import HAS_ANALYTICS_STEP, FeatureRequirement
+
+
+def check_no_mistakes(state: State, tenant: str, compiled: CompiledDefinition) -> None:
+    """Raise RequestInvalid if a new definition has a mistake, or names a data class that the tenant does not have."""
+    if problems := compiled.mistakes:
+        text = f"{problems[0].path}: {problems[0].message}"
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=list(problems))
+    if compiled.written.custom_classes:
+        state.extensions.only(ValueGuard).check_classes_exist(state, tenant, compiled.written.custom_classes)
 
 
 def check_feature_levels(state: State, compiled: CompiledDefinition) -> None:

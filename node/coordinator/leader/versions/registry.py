@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -21,9 +20,10 @@ from node.coordinator.leader.versions.callers import (
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
+    check_no_mistakes,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
-from node.coordinator.oversized_steps import find_oversized_steps, member_resources_of, warnings_max
+from node.coordinator.oversized_steps import find_oversized_steps, member_resources_of
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
@@ -48,8 +48,6 @@ from node.feature_levels import (
     SIGNED_WORKFLOWS_LEVEL,
 )
 from node.language.packages.pins import declared_pins_in, missing_package_message
-from node.language.v2 import facts
-from node.language.v2.lint.type_checks import strings_used_as_numbers
 from node.language.versions.fingerprint import definition_fingerprint
 from node.tenants import key_of, name_of, own_tenant
 from node.values.input_binding import bind_opaque_inputs
@@ -109,6 +107,8 @@ class WorkflowRegistry:
         if signers:
             self._commands.check_level(SIGNED_WORKFLOWS_LEVEL)
         compiled = await self._definition_cache.compiled(payload)
+        if options.refuses_mistakes:
+            check_no_mistakes(self._replica.state, own_tenant(), compiled)
         check_feature_levels(self._replica.state, compiled)
         if (
             self._replica.state.level >= PACKAGES_LEVEL
@@ -120,9 +120,8 @@ class WorkflowRegistry:
             ):
                 if pin not in self._replica.state.packages:
                     raise Conflict(missing_package_message(pin))
-        written = _without_stored_facts(self._replica.state, workflow_id, compiled)
         await self._replica.state.extensions.only(ValueGuard).check_registration(
-            self._replica.state, self._signal_cipher.encryption, workflow_id, written
+            self._replica.state, self._signal_cipher.encryption, workflow_id, compiled
         )
         if caller is not None and caller.asks:
             self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
@@ -172,7 +171,7 @@ class WorkflowRegistry:
                 compiled.control,
                 lambda id: self._authorizer.may_read(workflow_of(id)),
             )
-        warnings += await self._definition_cache.offload(len(payload), lambda: _type_warnings(compiled))
+        warnings += [f"{each.path}: {each.message}" for each in compiled.warnings]
         return replace(view, compatibility=found, warnings=tuple(warnings))
 
     async def _registration_details(
@@ -296,14 +295,6 @@ class WorkflowRegistry:
         return await self._definition_cache.compiled(payload, version.plan)
 
 
-def _type_warnings(compiled: CompiledDefinition) -> list[str]:
-    """Return the warnings about strings that the workflow's expressions use as numbers."""
-    if compiled.control.level < 2 or compiled.full_plan is None:
-        return []
-    found = strings_used_as_numbers(compiled.full_plan())[:warnings_max]
-    return [f"{each.path}: {each.message}" for each in found]
-
-
 def _required_packages(compiled: CompiledDefinition) -> list[str]:
     """Return the pinned packages whose names match unknown step types.
 
@@ -345,19 +336,6 @@ def _view(
             workflow.applied,
         ),
     )
-
-
-def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:
-    """Ignore invalid `facts` in a version that an older release accepted, so that it can be registered again."""
-    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
-    if (
-        workflow is None
-        or not compiled.written.problems
-        or all(each.plan != compiled.plan for each in workflow.versions)
-    ):
-        return compiled
-    wrong = tuple(each for each in compiled.written.problems if each.path.partition(".")[0] != facts.KEY)
-    return dataclasses.replace(compiled, written=dataclasses.replace(compiled.written, problems=wrong))
 
 
 def find_registered(state: State, tenant: str, workflow_id: str) -> StoredWorkflow:

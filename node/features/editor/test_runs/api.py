@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import re
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Annotated, Any, Final, Literal, TypeVar
 
@@ -193,6 +195,14 @@ async def _derive_test_run(
     return test_run, classification, tuple(run.row for run in runs if run.row)
 
 
+async def _check_no_mistakes(call: Call, workflow: bytes, used: Collection[str]) -> None:
+    """Raise RequestInvalid for the mistakes in the `used` steps and edges. The rest of a draft may be unfinished."""
+    report = await asyncio.to_thread(call.node.check, workflow, packages=await call.node.catalog.shelf())
+    mistakes = report.problems if report.plan is not None else ()
+    if found := [each for each in mistakes if each.path.partition(".")[0] in used]:
+        raise RequestInvalid(f"{found[0].path}: {found[0].message}", code="workflow_invalid", problems=found)
+
+
 async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     fields = decode_if_classifiable(call, body)
     if fields is None or fields.inputs is UNSET:
@@ -239,6 +249,7 @@ async def start_test_run(call: Call) -> AnyReply:
         message = "is required unless `to_end` is set"
         raise ApiError("missing_field", f"step: {message}", problems=[Problem("step", message)])
     test_run, classification, sources = await _derive_test_run(call, fields)
+    await _check_no_mistakes(call, bytes(fields.workflow), set(test_run.places.values()))
     if approval_needed is not None:
         raise approval_needed
     tags = {TEST_RUN_TAG: FULL_TEST_RUN if fields.to_end or fields.step is None else fields.step}

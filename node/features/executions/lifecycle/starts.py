@@ -158,6 +158,7 @@ def start_request(call: Call, fields: StartBody | BatchItem, key: str | None, *,
         trace=current_trace.get(),
         draft_of=fields.draft_of or "",
         options=_start_options(call, fields, place),
+        refuses_mistakes=True,
     )
 
 

@@ -292,7 +292,8 @@ async def save(call: Call) -> AnyReply:
         return _short_failure(400, "Failed to save workflow: workflow data is required")
     workflow_id = new_workflow_id()
     is_workflow = (
-        data.lstrip()[:1] == b"{" and call.node.check(data, packages=await call.node.catalog.shelf()).valid
+        data.lstrip()[:1] == b"{"
+        and call.node.check(data, packages=await call.node.catalog.shelf()).plan is not None
     )
     await call.call_leader(
         RegisterWorkflowMutation(

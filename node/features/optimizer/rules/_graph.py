@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from node.features.optimizer.outline import GUARDS, WorkflowOutline
 from node.features.optimizer.patches import PatchInvalid, apply_edits
 from node.features.optimizer.suggestion import AddEdge, AddStep, DefinitionEdit, DropEdge
-from node.language.definition import LoadError
+from node.language.definition import ALWAYS_PORT, LoadError
 from node.language.runtime.input_digest import EdgeInputUsage
 from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.templates import split_template
@@ -45,7 +45,9 @@ class DependencyGraph:
         self.outgoing: dict[str, list[GraphEdge]] = {id: [] for id in self.steps}
         for edge in outline.plan.definition.edges:
             if edge.source in self.steps and edge.target in self.steps:
-                graph_edge = GraphEdge(edge.source, edge.target, edge.handle or "")
+                graph_edge = GraphEdge(
+                    edge.source, edge.target, ALWAYS_PORT if edge.is_always else edge.handle or ""
+                )
                 self.incoming[graph_edge.target].append(graph_edge)
                 self.outgoing[graph_edge.source].append(graph_edge)
 
@@ -177,7 +179,8 @@ class DependencyGraph:
 
     def _exclude_each_other(self, a: str, b: str) -> bool:
         return any(
-            ERROR_PORT in (port, other) or (port and other and self.steps[id].type in _BRANCHING_TYPES)
+            ERROR_PORT in (port, other)
+            or ({port, other}.isdisjoint(("", ALWAYS_PORT)) and self.steps[id].type in _BRANCHING_TYPES)
             for id, port in self.required_ports[a]
             for of, other in self.required_ports[b]
             if of == id and other != port

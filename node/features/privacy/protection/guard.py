@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from node.feature_levels import CLASSIFICATION_LEVEL
 from node.feature_requirements import FeatureRequirement
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inbound import (
+    check_classes_exist,
     check_classification,
     classification_changed,
     inbound_encryption_for,
@@ -61,6 +62,9 @@ class ClassificationGuard(ValueGuard):
             raise invalid_declarations(compiled)
         if written.subjects or written.item_subjects:
             check_requirement(state, FeatureRequirement(CLASSIFICATION_LEVEL, "subject", "it has `subject`"))
+
+    def check_classes_exist(self, state: State, tenant: str, classes: Mapping[str, str]) -> None:
+        check_classes_exist(state, tenant, classes)
 
     async def check_registration(
         self, state: State, keys: SignalEncryption | None, workflow_id: str, compiled: CompiledDefinition

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from node.cluster.classified_data import InboundEncryption
 from node.coordinator.interface.leader_extensions import SignalEncryption
 from node.coordinator.interface.state import Execution, State
-from node.errors import Conflict, RequestInvalid
+from node.errors import Conflict, Problem, RequestInvalid
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import key_rows_of, why_keys_unusable
 from node.features.privacy.protection.workflow_classification import classification_of
@@ -31,19 +31,25 @@ async def check_classification(
     """Raise RequestInvalid if a data class is unknown or there is no master key, so that the workflow could
     not run.
     """
-    for name in classes_in(classification):
-        if CLASSES.of(state).named(tenant, name) is None:
-            raise RequestInvalid(
-                f"there is no class {name!r}: use personal, payment or health, or create it with "
-                f"`thaiyyal-node privacy classes set {name}`",
-                code="class_unknown",
-            )
+    check_classes_exist(state, tenant, dict.fromkeys(classes_in(classification), ""))
     if encryption is None:
         text = (
             "data with a `class` or a `subject` is encrypted, so start the node with --master-key-file FILE"
         )
         raise RequestInvalid(text, code="master_key_needed", status=409)
     await encryption.class_key(tenant)
+
+
+def check_classes_exist(state: State, tenant: str, classes: Mapping[str, str]) -> None:
+    """Raise RequestInvalid for an unknown data class. Each class maps to its path in a definition, or to ""."""
+    for name, path in classes.items():
+        if CLASSES.of(state).named(tenant, name) is None:
+            text = (
+                f"there is no class {name!r}: use personal, payment or health, or create it with "
+                f"`thaiyyal-node privacy classes set {name}`"
+            )
+            problems = [Problem(path, text, "class_unknown")] if path else []
+            raise RequestInvalid(text, code="class_unknown", problems=problems)
 
 
 def classification_changed() -> RequestInvalid:

@@ -1,4 +1,4 @@
-"""Validation warnings about facts that never reach the analytics tables. See node/language/analysis/lint.py."""
+"""Finds facts that never reach the analytics tables."""
 
 from __future__ import annotations
 
@@ -12,29 +12,36 @@ from node.language.plan import Plan
 from node.language.v2.facts import KEY, facts_in, looks_like_facts
 
 
-def check_facts(plan: Plan) -> Iterable[ValidationIssue]:
-    """Warn about facts that are ignored or read classified data, in either language version."""
-    canonical = plan.definition.canonical
-    given = json.loads(canonical, parse_int=float).get(KEY) if b'"facts"' in canonical else None
-    if not given:
-        return
-    if plan.level == 1:
-        if looks_like_facts(given):
-            yield ValidationIssue(KEY, 'is ignored in language version 1; set "language": 2')
-    elif not looks_like_facts(given):
-        text = (
-            'is ignored: facts must be expressions of inputs, node.ID and output, such as {"amount": '
-            '"inputs.amount"}'
-        )
+def check_ignored_facts(plan: Plan) -> Iterable[ValidationIssue]:
+    """Report facts that are not expressions, or that read a step whose result they cannot see."""
+    given = _given_facts(plan)
+    if given and not looks_like_facts(given):
+        text = 'must be expressions of inputs, node.ID and output, such as {"amount": "inputs.amount"}'
         yield ValidationIssue(KEY, text)
-    else:
-        for fact in facts_in(given):
-            for name in sorted(fact.expression.nodes & plan.places.keys()):
-                if plan.places[name].handler is not None:
-                    text = f"node.{name} has no value here: facts cannot read compensations or finally steps"
-                    yield ValidationIssue(f"{KEY}.{fact.name}", text)
-        if plan.classification is not None and plan.steps:
-            yield from _check_classified_facts(plan, ClassPropagator(plan, [plan.classification]), given)
+        return
+    for fact in facts_in(given):
+        for name in sorted(fact.expression.nodes & plan.places.keys()):
+            if plan.places[name].handler is not None:
+                text = f"node.{name} has no value here: facts cannot read compensations or finally steps"
+                yield ValidationIssue(f"{KEY}.{fact.name}", text)
+
+
+def check_classified_facts(plan: Plan) -> Iterable[ValidationIssue]:
+    """Warn about facts that are omitted because they read classified data."""
+    if plan.classification is None or not plan.steps or not (given := _given_facts(plan)):
+        return
+    for name, classes in classified_facts(plan, ClassPropagator(plan, [plan.classification]), given).items():
+        text = (
+            f"reads data classified as {', '.join(sorted(classes))}, so it is omitted, because analytics stores no "
+            'encrypted data. If everybody may read the value, compute it in a step with "class": "none", and read '
+            "that step"
+        )
+        yield ValidationIssue(f"{KEY}.{name}", text)
+
+
+def _given_facts(plan: Plan) -> object:
+    canonical = plan.definition.canonical
+    return json.loads(canonical, parse_int=float).get(KEY) if b'"facts"' in canonical else None
 
 
 def classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> dict[str, set[str]]:
@@ -46,13 +53,3 @@ def classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> dict
         if classes := spread.classes_of(plan.steps[0], ReadSet(fact.inputs, frozenset(steps))):
             found[fact.name] = classes
     return found
-
-
-def _check_classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> Iterable[ValidationIssue]:
-    for name, classes in classified_facts(plan, spread, given).items():
-        text = (
-            f"reads data classified as {', '.join(sorted(classes))}, so it is omitted, because analytics stores no "
-            'encrypted data. If everybody may read the value, compute it in a step with "class": "none", and read '
-            "that step"
-        )
-        yield ValidationIssue(f"{KEY}.{name}", text)

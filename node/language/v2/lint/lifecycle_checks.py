@@ -1,4 +1,4 @@
-"""Validation warnings about races and restarts. See node/language/analysis/lint.py."""
+"""Checks races and restarts."""
 
 from __future__ import annotations
 
@@ -15,20 +15,8 @@ _WAITING_TYPES: Final = frozenset(
 )
 
 
-def check_races(plan: Plan) -> Iterable[ValidationIssue]:
-    """Warn about a `join` that is meant as a race, and about waits that outlive a race."""
-    for step in sorted(plan.steps, key=lambda step: step.step.index):
-        strategy = (step.step.data or {}).get("join_strategy")
-        if (
-            step.type == "join"
-            and strategy in ("any", "first")
-            and len({source for source, _ in step.sources}) > 1
-        ):
-            text = (
-                f"a join with {strategy!r} still waits for all of its inputs; to continue with the first one that "
-                "arrives and cancel the others, use a step of type race"
-            )
-            yield ValidationIssue(f"nodes[{step.step.index}].data.join_strategy", text)
+def check_race_survivors(plan: Plan) -> Iterable[ValidationIssue]:
+    """Warn about waits that outlive a race."""
     for race, branches in race_branches(plan):
         for step in [step for branch in branches for step in reversed(branch.survivors) if _waits(step)]:
             text = (
@@ -39,7 +27,7 @@ def check_races(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_restarts(plan: Plan) -> Iterable[ValidationIssue]:
-    """Warn about a restart that is always reached, and that no wait precedes."""
+    """Report a restart that is always reached, and that no wait precedes."""
     if plan.definition.limits.rate is not None:
         return
     in_waiting_loop = {loop for step in plan.steps if _waits(step) for loop in plan.places[step.id].loops}

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from node.language.definition import ALWAYS_PORT
 from node.language.policies.policy import PACKAGE_RESOURCES_MESSAGE, item_keys_in, wait_resources_message
-from node.language.steps.base import Step
 from node.language.v2.planner.handlers import describe_scope
 from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
+from node.language.v2.ports import named_ports
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.analytics import is_analytics_step
-from node.language.v2.steps.approval_forms import ports_of
 from node.language.v2.steps.code import CALL_PORT, is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART, is_built_in
 from node.language.v2.steps.respond import is_respond_step
@@ -19,33 +19,13 @@ def check_ports(graph: StepGraph) -> None:
         if edge.handle is None or edge.handle == ERROR_PORT:
             continue
         source = graph.steps[edge.source]
-        ports = _ports(source)
+        ports = named_ports(source)
         if ports is not None and edge.handle not in ports:
-            listed = ", ".join((*ports, ERROR_PORT))
+            listed = ", ".join((*ports, ALWAYS_PORT, ERROR_PORT))
             graph.problem(
                 f"edges[{index}].sourceHandle",
                 f"{source.type} step {source.id!r} has no port {edge.handle!r}; it has {listed}",
             )
-
-
-def _ports(step: Step) -> tuple[str, ...] | None:
-    """Return the step's named ports, or None if its result can select any port through `path`."""
-    shape = shape_of(step)
-    if shape is None or step.type in ("task", "http", "set", "visualization", "renderer", "sub_workflow"):
-        return None
-    if step.type == "switch":
-        cases = (step.data or {}).get("cases") or ()
-        return tuple(
-            case.get("output_path") or "default"
-            for case in cases
-            if case.get("output_path") or case.get("is_default")
-        )
-    if step.type == "approval":
-        return ports_of(step.data or {})
-    if step.type == "try_catch":
-        path = (step.data or {}).get("error_output_path")
-        return (path,) if path else ()
-    return shape.ports
 
 
 def check_hedges(graph: StepGraph) -> None:

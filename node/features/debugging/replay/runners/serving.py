@@ -83,16 +83,16 @@ class ReplayRequestHandler:
         )
 
     def _check(self, workflow: bytes) -> DefinitionCheckResult:
-        """Check a definition as the `validate` command does."""
+        """Check that a definition can run. It may have mistakes, as a stored version may."""
         report = check_payload(workflow, self._step_types)
-        if not report.valid:
+        if report.plan is None:
             unknown = {
                 name: each
                 for name, each in placeholder_step_types(parse_definition_json(workflow)).items()
                 if name not in LEVEL1
             }
             report = check_payload(workflow, {**unknown, **self._step_types})
-        if not report.valid:
+        if report.plan is None:
             return DefinitionCheckResult(
                 "", report.error, tuple((each.path, each.message) for each in report.problems)
             )
