@@ -15,6 +15,7 @@ from cli.common import exits
 from cli.common.files import file_value, parse_argument, read_object
 from cli.project.layout import find_project
 from cli.ui.hints import NODE_OPTION_KEY
+from node.language.loading.identifiers import is_identifier
 from node.request_times import duration_s
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
 from thaiyyal.api.workflows.names import VersionPin, split_name
@@ -130,7 +131,8 @@ def parse_pairs(
 ) -> InputPairs | None:
     """Parse arguments such as `amount=3`, `flags='[true]'` and `csv=@sales.csv` with `parse_argument`.
 
-    A bare `@FILE` supplies an object of values. An explicit NAME=VALUE overrides the file.
+    A bare `@FILE` supplies an object of values. An explicit NAME=VALUE overrides the file. An identifier such
+    as `12E3` stays a string.
     """
     if not values:
         return None
@@ -147,7 +149,9 @@ def parse_pairs(
         if name in pairs:
             raise click.BadParameter(f"{name!r} is given twice", context, parameter)
         pairs[name], as_typed = parse_argument(text)
-        if not isinstance(pairs[name], str):
+        if not isinstance(pairs[name], str) and is_identifier(name, text):
+            pairs[name] = text
+        elif not isinstance(pairs[name], str):
             pairs.texts[name] = as_typed
     result = InputPairs(many | pairs)
     result.texts = pairs.texts

@@ -21,6 +21,7 @@ import yaml
 from msgspec import Raw
 from msgspec import json as msgspec_json
 
+from node.language.loading.identifiers import is_identifier
 from node.language.loading.json_positions import TextPosition
 
 yaml_chars_max: Final = 2 * 1024 * 1024  # This takes seconds to parse. Larger files must use JSON.
@@ -37,15 +38,6 @@ _BOOLEANS: Final = {
 _NULLS: Final = frozenset(("", "~", "null", "Null", "NULL"))
 _NUMBER: Final = re.compile(r"([-+]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([-+]?[0-9]+))?", re.ASCII)
 _OCTAL_OR_HEX: Final = re.compile(r"0o[0-7]+|0x[0-9a-fA-F]+", re.ASCII)
-_IDENTIFIER: Final = re.compile(
-    r"""[-+]?0[0-9].*                                   # a postal code: 01067
-      | \+[0-9]+                                        # a phone number: +4930123456
-      | 0x.{9,}                                         # an address or a hash
-      | [0-9]{2,}[eE][0-9]+ | [0-9][eE][0-9]{3,}        # a part number or a commit: 12E3, 5e31234""",
-    re.VERBOSE,
-)
-"""Matches a number of the core schema that is more likely an identifier, whose spelling matters."""
-_PADDED_FRACTION: Final = re.compile(r"[0-9]+\.[0-9]+0")
 _NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)", re.ASCII)
 _INVALID_CHARACTER: Final = re.compile(
     "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]"
@@ -101,11 +93,6 @@ def read_yaml(text: str, *, is_data: bool = False) -> ParsedYaml:
         reader.handle_event(event)
     root = reader.root or _Node(None, PositionTree(TextPosition(1, 1)), 0, 0)
     return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions)
-
-
-def is_padded_version(key: str, text: str) -> bool:
-    """Return whether a value is a version such as `1.10`, which differs from the number 1.1."""
-    return key.lower().endswith(("version", "versions")) and _PADDED_FRACTION.fullmatch(text) is not None
 
 
 def _events(text: str) -> Iterator[yaml.Event]:
@@ -206,7 +193,7 @@ class _Reader:
         found = _NUMBER.fullmatch(text)
         if not is_based and (found is None or not (found[2] or found[3])):
             return text
-        if _IDENTIFIER.fullmatch(text) or is_padded_version(self._nearest_key(), text):
+        if is_identifier(self._nearest_key(), text):
             if self._is_data:
                 return text
             raise YamlInvalid(

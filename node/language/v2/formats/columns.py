@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from node.language.loading.identifiers import is_version_name
 from node.language.v2.expressions.operators import scalar_text
 from node.language.values import Value, from_json
 
@@ -123,7 +124,7 @@ def is_number(cell: str) -> bool:
 def _are_versions(name: str, joined: str) -> bool:
     """Return whether trailing zeros matter, because the column has both `1.10` and `1.1`, or is named `version`."""
     padded = _PADDED_FRACTION.search(joined)
-    if padded is None or name.lower().endswith(("version", "versions")):
+    if padded is None or is_version_name(name):
         return padded is not None
     if not re.search(rf"\.(?![0-9]{{{len(padded[1])}}}(?![0-9]))", joined):
         return False  # All fractions have the same length, as prices do.

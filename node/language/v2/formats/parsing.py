@@ -11,6 +11,7 @@ from itertools import count
 from typing import Any, Final
 
 from node.language import codec
+from node.language.loading.identifiers import is_identifier
 from node.language.loading.source import explain_json_error
 from node.language.steps.base import RunState, Services, Step, StepFailed
 from node.language.steps.json_text import counting_decoder, decode_exact
@@ -34,8 +35,6 @@ _LINE_END: Final = re.compile(r"\r\n|\n|\r")
 _NAME: Final = r"""(?:"[^"]{1,100}"|[^\s",;|:<>@][^\t",;|:<>@]{0,99})"""
 _ONLY_HEADER: Final = re.compile(rf"(?![-+.0-9]){_NAME}([,;|\t]){_NAME}(?:\1{_NAME})*+\1?")
 """Matches a line of column names. A sentence does not match, because it has a space after each comma."""
-_IDENTIFIER: Final = re.compile(r"-?0[0-9]|\+(?:0[0-9]|[0-9]+$)")
-"""Matches the start of a text that would lose its leading zero or plus sign as a number."""
 _NUMBER_BYTES: Final = 9  # An encoded number has this size, however few digits it has.
 _YAML_KEY_SYNTAX: Final = re.compile(r"""[-?](?:\s|$)|[\s\[\]{}"']""")
 _PLAIN_YAML_PAIR: Final = re.compile(r"[^:]++:(?: ++(?![|>&*!%@`#])(?:[^: ]++|:(?=\S)| ++(?!#))*+)?")
@@ -107,7 +106,7 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
     try:
         return _json(text)
     except _InvalidSyntax as error:
-        if kind == "JSON" or text.lstrip()[:1] in ("", "{", "[", '"', "/") or _IDENTIFIER.match(text.strip()):
+        if kind == "JSON" or text.lstrip()[:1] in ("", "{", "[", '"', "/") or is_identifier("", text.strip()):
             raise
         hint = (
             "if it has another format, such as a table with one line or one column, set the format, as in "
@@ -178,7 +177,7 @@ def _json(text: str) -> Value:
         raise _InvalidSyntax("it is nested too deeply") from None
     except ValueError as error:
         number = parse_float(trimmed)
-        if number is not None and _IDENTIFIER.match(trimmed):
+        if number is not None and is_identifier("", trimmed):
             raise _InvalidSyntax(
                 "a number with a leading zero or plus sign may be a code or a phone number. Use the text as it is, "
                 "or convert it with number() in an expression"
@@ -286,8 +285,6 @@ def _yaml(text: str, *, is_declared: bool) -> Value:
 
 def _pairs(text: str, *, only_plain_yaml: bool) -> dict[str, Value] | None:
     """Read `name: text` lines. Return None if a name is repeated, or a line is anything else or uses YAML syntax."""
-    from node.language.loading.yaml_parser import is_padded_version
-
     pairs: dict[str, Value] = {}
     size = 0
     for line in _lines(text):
@@ -299,7 +296,7 @@ def _pairs(text: str, *, only_plain_yaml: bool) -> dict[str, Value] | None:
         name, word = name.rstrip(), word.strip()
         if not colon or not name or name in pairs or _YAML_KEY_SYNTAX.match(name) or _is_yaml_value(word):
             return None
-        is_json = word in ("true", "false", "null") or (is_number(word) and not is_padded_version(name, word))
+        is_json = word in ("true", "false", "null") or (is_number(word) and not is_identifier(name, word))
         pairs[name] = decode_exact(word) if is_json else word
         size += 1 + len(name) + len(codec.encode(pairs[name]))
         if size > codec.size_max:
