@@ -25,6 +25,7 @@ from node.language.v2.expressions.scope import (
     ExpressionScope,
     emulate_release_0_1,
     emulate_release_0_2,
+    tolerating_mistakes,
 )
 from node.language.values import Value
 from node.values.encrypted_format import blank_opaque_values, is_opaque
@@ -232,7 +233,8 @@ def compute_keys_or_shared(
         emulate_release_0_2.set(level is not None and level < EXPRESSIONS_0_3_LEVEL),
     )
     try:
-        return compute_policy_keys(expressions, context, tenant, execution_id)
+        with tolerating_mistakes():
+            return compute_policy_keys(expressions, context, tenant, execution_id)
     except (PolicyKeyInvalid, codec.CodecError):
         return [""] * len(expressions)
     finally:

@@ -368,11 +368,36 @@ def test_oversized_definitions_are_rejected_or_reported() -> None:
     assert imported(machine(choice(rule), one={})).constructs[0].how == transcribed()
 
 
-def test_formatting_numbers_logs_no_warning_about_numeric_strings(monkeypatch: pytest.MonkeyPatch) -> None:
-    warnings: list[Any] = []
-    monkeypatch.setattr(
-        "node.language.v2.expressions.numeric_strings._log_once", lambda *logged: warnings.append(logged)
-    )
-    definition, _ = expression_case("States.Format('{}{}', $.a, $.b)")
-    ran = run_machine(imported(definition), {"a": 1.5, "b": 2})
-    assert (ran.output, warnings) == ({"it": "1.52"}, [])
+@pytest.mark.parametrize(
+    ("call", "result"),
+    [
+        ("States.Format('{}{}', $.text, $.n)", "52"),
+        ("States.ArrayContains(States.Array($.text), 5)", False),
+        ("States.ArrayUnique(States.Array($.text, 5, 5))", ["5", 5]),
+    ],
+)
+def test_intrinsic_functions_accept_numeric_strings(call: str, result: Any) -> None:
+    definition, _ = expression_case(call)
+    assert run_machine(imported(definition), {"text": "5", "n": 2}).output == {"it": result}
+
+
+@pytest.mark.parametrize(
+    ("comparison", "value", "matches"),
+    [
+        ({"NumericEquals": 5}, "5", False),
+        ({"StringEquals": "5"}, 5, False),
+        ({"StringMatches": "5"}, 5, False),
+        ({"StringLessThan": "9"}, "10", True),
+    ],
+)
+def test_a_choice_treats_a_numeric_string_as_text(comparison: Any, value: Any, matches: bool) -> None:
+    states = {
+        "test": {
+            "Type": "Choice",
+            "Choices": [{"Variable": "$.v", **comparison, "Next": "yes"}],
+            "Default": "no",
+        },
+        "yes": {"Type": "Pass", "Result": True, "End": True},
+        "no": {"Type": "Pass", "Result": False, "End": True},
+    }
+    assert run_machine(imported({"StartAt": "test", "States": states}), {"v": value}).output is matches

@@ -91,11 +91,16 @@ def _original_step(step: Step, inputs: Sequence[Value], state: RunState, service
     """Return the step that the mock replaces, with its templates evaluated and its fields validated."""
     data, kind = step.data or {}, str((step.raw or {}).get("type"))
     if isinstance(data, StepData) and data.template is not None:
+        written = data.get("fields")
         try:
             data = {**data, **data.template.fill(scope_of(inputs, state, services))}
         except ExpressionError as error:
             raise StepFailed(f"{kind}: {error}", code="expression", retryable=False) from None
-        problem = rendered_data_problem(SHAPES[kind], data["fields"]) if _is_built_in(step) else None
+        problem = (
+            rendered_data_problem(SHAPES[kind], data["fields"], written=written)
+            if _is_built_in(step)
+            else None
+        )
         if problem is not None:
             raise StepFailed(f"{kind}: {problem}", code="invalid_data", retryable=False)
     return Step(step.id, kind, data.get("fields") or {}, (step.raw or {}).get("fields") or {})

@@ -100,7 +100,6 @@ class BreakpointEvaluator:
     ) -> ExpressionScope:
         steps, visible = self._plan.steps, copy(state)
         visible.results = self._condition_results | state.results
-        visible.warnings = set()  # Warnings about a condition do not belong in the step's log.
         sources = self._sources(step, state.results)
         # Redact, as for all data that leaves the task.
         if self._redactor is not None and self._redactor.has_secrets:

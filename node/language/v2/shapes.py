@@ -92,6 +92,7 @@ DURATION_S_MAX: Final = 3e9
 """The longest duration that a timer supports, about a hundred years."""
 VERSION_MAX: Final = 2**31
 VERSION_TEXT: Final = re.compile(f"{LABEL_PATTERN}|[1-9][0-9]{{0,9}}")
+_DIGITS: Final = re.compile(r"\+?0*[1-9][0-9]*")
 _INTEGER_MAX: Final = 2**53
 
 
@@ -162,6 +163,16 @@ def _duration_problem(value: Any, least: float, most: float) -> str | None:
     if seconds < least:
         return f"must be at least {format_duration(round(least * 1e9))}, not {shown}"
     return f"must be at most {most / 86400:.0f} days, not {shown}" if seconds > most else None
+
+
+def missing_unit_problem(name: str, written: Any, value: Any) -> str | None:
+    """Return an error if a template gave digits without a unit, which would be read as milliseconds."""
+    if type(value) is str and _DIGITS.fullmatch(value) and has_template(written):
+        return (
+            f'{name} has no unit: its template gave a string of digits; add the unit, as in "{{{{ … }}}}s" for seconds '
+            'or "{{ … }}ms" for milliseconds'
+        )
+    return None
 
 
 def _are_context_values(value: Any) -> bool:
@@ -293,12 +304,16 @@ def _cases_problem(value: Any) -> str | None:
 
 
 def rendered_data_problem(
-    shape: StepShape, data: Mapping[str, Any], *, has_started: bool = False
+    shape: StepShape,
+    data: Mapping[str, Any],
+    *,
+    written: Mapping[str, Any] | None = None,
+    has_started: bool = False,
 ) -> str | None:
-    """Return the first problem in data whose templates have been rendered, or None.
+    """Return the first problem in data whose templates have been rendered, or None. `written` is the source data.
 
     `has_started` means that the step has already waited with this data. The wait may date from a release that treated
-    every null as an omitted field, so null is then accepted for optional fields.
+    every null as an omitted field, so null is then accepted for optional fields, and so is a duration without a unit.
     """
     for field in shape.fields:
         if field.name not in data:
@@ -310,6 +325,13 @@ def rendered_data_problem(
             if field.required or not (has_meaning or has_started):
                 return f"{field.name} is null; use {{{{ … ?? … }}}} to provide a default"
             continue
+        if (
+            field.kind == "duration"
+            and written
+            and not has_started
+            and (problem := missing_unit_problem(field.name, written.get(field.name), value))
+        ):
+            return problem
         problem = None if field.as_text else _value_problem(field, value)
         if problem is not None:
             return f"{field.name} {problem}"

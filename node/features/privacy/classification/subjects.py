@@ -13,7 +13,7 @@ from node.features.privacy.classification.records import inputs_of
 from node.features.privacy.classification.state import LoopItemKeyRow
 from node.features.privacy.classification.values import ValueReencryptor
 from node.language import codec
-from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, tolerating_mistakes
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.plan import ITEM
 from node.language.v2.steps.expression_steps import ARRAY_KEYS
@@ -129,7 +129,8 @@ class RecomputedSubjects:
             scope.work_left, found = self._work_left, codec.decode(loop.items)
             try:
                 template = compile_template(found)
-                found = found if template is None else template.fill(scope)
+                with tolerating_mistakes():
+                    found = found if template is None else template.fill(scope)
             except ExpressionError:
                 return None
             finally:

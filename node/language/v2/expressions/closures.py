@@ -7,7 +7,13 @@ from collections.abc import Callable
 from difflib import get_close_matches
 
 from node.language.v2.expressions import operators
-from node.language.v2.expressions.numeric_strings import OPERATOR_CHECKS, check_addition
+from node.language.v2.expressions.missing_fields import field_hint
+from node.language.v2.expressions.numeric_strings import (
+    check_addition,
+    check_comparison,
+    check_equality,
+    check_membership,
+)
 from node.language.v2.expressions.scope import (
     Closure,
     ExpressionError,
@@ -69,12 +75,9 @@ def _unknown_name_hint(names: list[str], current: Value, name: str) -> str:
     if name == "node":
         return "; add a step ID after it, as in node.total"
     fields = current if type(current) is dict else ()
-    suggestions = get_close_matches(name, [*names, "node", *fields], n=1)
-    return (
-        f"; did you mean {suggestions[0]!r}?"
-        if suggestions
-        else f"; known here: {', '.join(sorted(names)[:12])}"
-    )
+    if suggestions := get_close_matches(name, [*names, "node", *fields], n=1):
+        return f"; did you mean {suggestions[0]!r}?"
+    return field_hint(name, fields) or f"; known here: {', '.join(sorted(names)[:12])}"
 
 
 def step_result(step_id: str, position: int) -> Closure:
@@ -152,8 +155,10 @@ def _no_field(value: Value, name: str, hyphenated: tuple[str, str] | None = None
     if type(value) is dict:
         if hyphenated is not None and hyphenated[0] in value:
             return f"no field {name!r} in the object; the field {hyphenated[0]!r} is written {hyphenated[1]}"
-        fields = ", ".join(sorted(map(str, value))[:12])
-        return f"no field {name!r} in the object ({'its fields: ' + fields if fields else 'it has none'})"
+        fields, hint = ", ".join(sorted(map(str, value))[:12]), field_hint(name, value)
+        return (
+            f"no field {name!r} in the object ({'its fields: ' + fields if fields else 'it has none'}){hint}"
+        )
     return f"no field {name!r}: this is {_with_article(operators.kind_name(value))}, not an object"
 
 
@@ -276,17 +281,21 @@ _OPERATIONS: dict[str, Callable[[Value, Value], Value]] = {
     ">=": lambda left, right: operators.less_or_equal(right, left),
     "==": operators.equal,
     "!=": lambda left, right: not operators.equal(left, right),
-    "in": operators.contains,
 }
 
 
-def binary(sign: str, left: Closure, right: Closure, position: int) -> Closure:
-    if sign in _FAST:
-        return _FAST[sign](left, right, position)
-    if sign in _FLOAT_COMPARISONS:
-        return _fast_compare(sign, left, right, position)
+def binary(sign: str, left: Closure, right: Closure, position: int, *, is_text: bool) -> Closure:
+    """Build the closure for a binary operator. With `is_text`, it joins and orders numeric strings as text."""
+    if sign == "+":
+        return _fast_add(left, right, position, is_text=is_text)
+    if sign == "*":
+        return _fast_multiply(left, right, position)
     if sign == "in":
-        return lambda scope: _apply_checked(sign, left(scope), right(scope), scope, position)
+        return _membership(left, right, position)
+    if sign == ">":
+        return _fast_greater(left, right, position, is_text=is_text)
+    if sign in _FLOAT_COMPARISONS:
+        return _fast_compare(sign, left, right, position, is_text=is_text)
     operation = _OPERATIONS[sign]
 
     def run(scope: ExpressionScope) -> Value:
@@ -302,18 +311,41 @@ def binary(sign: str, left: Closure, right: Closure, position: int) -> Closure:
     return run
 
 
-def _apply_checked(sign: str, first: Value, second: Value, scope: ExpressionScope, position: int) -> Value:
-    """Apply an operator, and record a warning if it treats a numeric string as text."""
-    try:
-        if scope.work_left is not None:
-            scope.charge_work(first, second)
-        result = _OPERATIONS[sign](first, second)
-    except ExpressionError as error:
-        raise _with_position(error, position) from None
-    needs_check = not result if sign == "in" else (type(first) is str or type(second) is str)
-    if needs_check:
-        OPERATOR_CHECKS[sign](scope.warnings, first, second)
-    return result
+def _membership(left: Closure, right: Closure, position: int) -> Closure:
+    def run(scope: ExpressionScope) -> Value:
+        needle = left(scope)
+        haystack = right(scope)
+        try:
+            if scope.work_left is not None:
+                scope.charge_work(needle, haystack)
+            if operators.contains(needle, haystack):
+                return True
+            check_membership(needle, haystack)
+        except ExpressionError as error:
+            raise _with_position(error, position) from None
+        return False
+
+    return run
+
+
+def _comparison(
+    sign: str, position: int, *, is_text: bool
+) -> Callable[[Value, Value, ExpressionScope], Value]:
+    """Return a function that compares values of any type, and rejects numeric strings that are used as numbers."""
+    operation = _OPERATIONS[sign]
+    check = check_equality if sign in ("==", "!=") else None if is_text else check_comparison
+
+    def compare(first: Value, second: Value, scope: ExpressionScope) -> Value:
+        try:
+            if scope.work_left is not None:
+                scope.charge_work(first, second)
+            if check is not None and (type(first) is str or type(second) is str):
+                check(first, second)
+            return operation(first, second)
+        except ExpressionError as error:
+            raise _with_position(error, position) from None
+
+    return compare
 
 
 # Comparisons, sums and products of two floats are the body of most filters and maps, so they have their own closures
@@ -321,13 +353,15 @@ def _apply_checked(sign: str, first: Value, second: Value, scope: ExpressionScop
 # `>` and `*`, because all replicas must count the work of a policy key in the same way.
 
 
-def _fast_greater(left: Closure, right: Closure, position: int) -> Closure:
+def _fast_greater(left: Closure, right: Closure, position: int, *, is_text: bool) -> Closure:
+    compare_any = _comparison(">", position, is_text=is_text)
+
     def run(scope: ExpressionScope) -> Value:
         first = left(scope)
         second = right(scope)
         if type(first) is float and type(second) is float:
             return first > second
-        return _apply_checked(">", first, second, scope, position)
+        return compare_any(first, second, scope)
 
     return run
 
@@ -341,8 +375,8 @@ _FLOAT_COMPARISONS = {
 }
 
 
-def _fast_compare(sign: str, left: Closure, right: Closure, position: int) -> Closure:
-    compare = _FLOAT_COMPARISONS[sign]
+def _fast_compare(sign: str, left: Closure, right: Closure, position: int, *, is_text: bool) -> Closure:
+    compare, compare_any = _FLOAT_COMPARISONS[sign], _comparison(sign, position, is_text=is_text)
     unchecked = (float, str) if sign in ("==", "!=") else (float,)
 
     def run(scope: ExpressionScope) -> Value:
@@ -350,12 +384,12 @@ def _fast_compare(sign: str, left: Closure, right: Closure, position: int) -> Cl
         second = right(scope)
         if type(first) is type(second) and type(first) in unchecked and scope.work_left is None:
             return compare(first, second)
-        return _apply_checked(sign, first, second, scope, position)
+        return compare_any(first, second, scope)
 
     return run
 
 
-def _fast_add(left: Closure, right: Closure, position: int) -> Closure:
+def _fast_add(left: Closure, right: Closure, position: int, *, is_text: bool) -> Closure:
     def run(scope: ExpressionScope) -> Value:
         first = left(scope)
         second = right(scope)
@@ -369,10 +403,10 @@ def _fast_add(left: Closure, right: Closure, position: int) -> Closure:
             ):
                 return total
             result = operators.add(first, second)
+            if not is_text and type(result) is str:
+                check_addition(first, second)
         except ExpressionError as error:
             raise _with_position(error, position) from None
-        if type(result) is str:
-            check_addition(scope.warnings, first, second)
         return result
 
     return run
@@ -395,10 +429,3 @@ def _fast_multiply(left: Closure, right: Closure, position: int) -> Closure:
             raise _with_position(error, position) from None
 
     return run
-
-
-_FAST: dict[str, Callable[[Closure, Closure, int], Closure]] = {
-    ">": _fast_greater,
-    "+": _fast_add,
-    "*": _fast_multiply,
-}

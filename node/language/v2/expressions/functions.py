@@ -15,14 +15,14 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from decimal import ROUND_HALF_UP, Context, Decimal
 from difflib import get_close_matches
-from functools import cmp_to_key
+from functools import cmp_to_key, partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
 from node.language.steps.json_text import decode_whole
 from node.language.v2.expressions import bytes_functions, dates, operators
 from node.language.v2.expressions.date_patterns import pattern_problem
-from node.language.v2.expressions.numeric_strings import CHECKED_FUNCTIONS
+from node.language.v2.expressions.numeric_strings import CHECKED_FUNCTIONS, ORDERING_FUNCTIONS, check_distinct
 from node.language.v2.expressions.operators import kind_name, number
 from node.language.v2.expressions.scope import (
     LIST_LENGTH_MAX,
@@ -81,6 +81,12 @@ class FunctionCall(NamedTuple):
         spec = FUNCTIONS.get(self.name)
         return spec is not None and spec.newer_from is not None and len(self.texts) >= spec.newer_from
 
+    def gives_text(self) -> bool:
+        """Return whether the result is text on purpose, even if it has only digits."""
+        if self.name == "formatDate":  # A single field, such as "%Y", is a number in a string.
+            return not (len(self.texts) > 1 and re.fullmatch(r"%-?\w", self.texts[1] or ""))
+        return self.name in _TEXT_FUNCTIONS
+
     def has_zone(self) -> bool:
         spec = FUNCTIONS.get(self.name)
         return spec is not None and spec.zone is not None and len(self.texts) > spec.zone
@@ -107,8 +113,10 @@ class FunctionCall(NamedTuple):
         return pattern_problem(pattern) if pattern is not None else None
 
 
-def bind_call(name: str, arguments: Sequence[Closure | LambdaFunction], position: int) -> Closure:
-    """Build the closure for a function call.
+def bind_call(
+    name: str, arguments: Sequence[Closure | LambdaFunction], position: int, *, orders_text: bool
+) -> Closure:
+    """Build the closure for a function call. With `orders_text`, it may order numeric strings alphabetically.
 
     Raises `ExpressionError` for an unknown name, a wrong argument count or a misplaced lambda.
     """
@@ -129,7 +137,8 @@ def bind_call(name: str, arguments: Sequence[Closure | LambdaFunction], position
             raise ExpressionError(f"{name} requires a function (x => …) as argument {at + 1}")
     if name in ("default", "coalesce", "get"):
         return _lenient(name, spec.run, arguments, position)
-    return _call(name, spec.run, arguments, position)
+    checked = None if orders_text and name in ORDERING_FUNCTIONS else CHECKED_FUNCTIONS.get(name)
+    return _call(name, spec.run if checked is None else partial(checked, spec.run), arguments, position)
 
 
 def _check_count(name: str, least: int, most: int | None, count: int) -> None:
@@ -175,13 +184,11 @@ def _link(arguments: Sequence[Closure | LambdaFunction], position: int) -> Closu
 def _call(
     name: str, function: Callable[..., Value], arguments: Sequence[Closure | LambdaFunction], position: int
 ) -> Closure:
-    checked = CHECKED_FUNCTIONS.get(name)
-
     def run(scope: ExpressionScope) -> Value:
         values = [a.caller(scope) if isinstance(a, LambdaFunction) else a(scope) for a in arguments]
         try:
             if scope.work_left is None:
-                return function(*values) if checked is None else checked(scope.warnings, function, *values)
+                return function(*values)
             scope.charge_work(*values)
             result = function(*values)
             scope.charge_work(result)
@@ -501,8 +508,11 @@ def _canonicalize(value: Value) -> Value:
 
 def _unique(items: Value, key: Any = None) -> list[Value]:
     seen: dict[str, Value] = {}
-    for item in _array(items):
-        seen.setdefault(identity_key(item if key is None else key(item)), item)
+    array = _array(items)
+    keys = array if key is None else [key(item) for item in array]
+    check_distinct(keys)
+    for value, item in zip(keys, array, strict=True):
+        seen.setdefault(identity_key(value), item)
     return list(seen.values())
 
 
@@ -906,6 +916,14 @@ FUNCTIONS: dict[str, FunctionSpec] = {
 
 FUNCTIONS_ADDED_IN_0_23 = frozenset({"hmac"})
 """A workflow can call these functions only when the whole cluster supports them (node/feature_requirements.py)."""
+
+_TEXT_FUNCTIONS = frozenset(
+    {
+        "text", "string", "join", "padStart", "padEnd", "repeat", "upper", "lower", "toUpperCase", "toLowerCase",
+        "toJson", "base64", "sha256", "hmac", "encodeUrl", "link", "type",
+    }
+)  # fmt: skip
+"""The functions that build text. `trim`, `replace` and `substring` are not listed: they also extract numbers."""
 
 DATE_FUNCTIONS = frozenset(
     {

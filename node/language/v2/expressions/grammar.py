@@ -35,6 +35,7 @@ from typing import NamedTuple
 
 from node.language.v2.expressions import closures, operators
 from node.language.v2.expressions.functions import FUNCTIONS, FunctionCall, bind_call
+from node.language.v2.expressions.numeric_strings import is_text_literal
 from node.language.v2.expressions.scope import Closure, ExpressionError, ExpressionScope, LambdaFunction
 from node.language.v2.expressions.tokens import WORD, ExpressionToken, bracket_notation, tokenize, unquote
 from node.language.values import Value
@@ -60,11 +61,12 @@ class StepReference(NamedTuple):
 class Composition(NamedTuple):
     """The operator and operands of a subexpression: `+`, `?` (a condition and two branches) or `??`.
 
-    A string literal has the sign `text` and no parts.
+    A string literal has the sign `text` and no parts. `is_text` means that the value is text on purpose.
     """
 
     sign: str
     parts: tuple[Closure, ...] = ()
+    is_text: bool = False
 
 
 class CompiledExpression(NamedTuple):
@@ -78,6 +80,7 @@ class CompiledExpression(NamedTuple):
     - `compositions`: how its subexpressions combine into strings.
     - `unfilled`: lambda parameters that receive no value, and so resolve in the outer scope.
     - `exposed_secrets`: the `secrets` that it reads anywhere other than directly as the key of `hmac`.
+    - `is_text`: whether its value is text on purpose, like that of `string(zip)`.
     """
 
     text: str
@@ -91,6 +94,7 @@ class CompiledExpression(NamedTuple):
     compositions: Mapping[Closure, Composition] = MappingProxyType({})
     unfilled: frozenset[str] = frozenset()
     exposed_secrets: frozenset[str] = frozenset()
+    is_text: bool = False
 
     def evaluate(self, scope: ExpressionScope) -> Value:
         """Evaluate the expression. Raises `ExpressionError` with the position in the text."""
@@ -129,6 +133,7 @@ def compile_expression(text: str) -> CompiledExpression:
         parser.compositions,
         frozenset(parser.unfilled),
         frozenset(parser.exposed_secrets.values()),
+        run in parser.texts,
     )
 
 
@@ -190,10 +195,21 @@ class ExpressionParser:
         self.non_identifier_fields: set[tuple[str, str]] = set()
         self.compositions: dict[Closure, Composition] = {}
         self.unfilled: set[str] = set()
+        # The subexpressions that are text on purpose, or arrays of such text. See `numeric_strings.py`.
+        self.texts: set[Closure] = set()
 
     def join(self, run: Closure, sign: str, *parts: Closure) -> Closure:
-        self.compositions[run] = Composition(sign, parts)
+        if (sign == "+" and not self.texts.isdisjoint(parts)) or (
+            sign in ("?", "??") and self.texts.issuperset(parts[-2:])
+        ):
+            self.texts.add(run)
+        self.compositions[run] = Composition(sign, parts, run in self.texts)
         return run
+
+    def orders_as_text(self, operand: Closure | LambdaFunction) -> bool:
+        """Return whether an operand asks for alphabetical order. A literal, as in `price > '0'`, does not."""
+        run = operand.body if isinstance(operand, LambdaFunction) else operand
+        return run in self.texts and (run not in self.compositions or self.compositions[run].sign != "text")
 
     def part(self, run: Closure, start: int, field: str | None, target: Closure) -> Closure:
         """Let subclasses observe that `run` reads a field of `target`, in a path that starts at the token `start`.
@@ -202,7 +218,10 @@ class ExpressionParser:
 
     def binary(self, sign: str, left: Closure, right: Closure, position: int) -> Closure:
         """Return the closure of a binary operator."""
-        return closures.binary(sign, left, right, position)
+        is_text = any(
+            each in self.texts if sign == "+" else self.orders_as_text(each) for each in (left, right)
+        )
+        return closures.binary(sign, left, right, position, is_text=is_text)
 
     # --- tokens
 
@@ -456,7 +475,10 @@ class ExpressionParser:
         if token.kind == "number":
             return closures.number(token.value.replace("_", ""))
         if token.kind == "text":
-            return self.join(closures.constant(unquote(token, self.text)), "text")
+            run = closures.constant(literal := unquote(token, self.text))
+            if is_text_literal(literal):
+                self.texts.add(run)
+            return self.join(run, "text")
         if token.kind == "name":
             if token.value in _KEYWORD_VALUES:
                 return closures.constant(_KEYWORD_VALUES[token.value])
@@ -516,14 +538,18 @@ class ExpressionParser:
             if not self.peek(")"):
                 self.expect(",")
         self.take()
-        self.calls.add(FunctionCall(name.value, tuple(texts)))
+        self.calls.add(call := FunctionCall(name.value, tuple(texts)))
         for argument in arguments:
             if isinstance(argument, LambdaFunction) and name.value in FUNCTIONS:
                 self.unfilled.update(argument.parameters[FUNCTIONS[name.value].lambda_arity :])
+        orders_text = any(map(self.orders_as_text, arguments))
         try:
-            return bind_call(name.value, arguments, name.position)
+            run = bind_call(name.value, arguments, name.position, orders_text=orders_text)
         except ExpressionError as error:
             raise ExpressionError(error.reason, name.position, self.text) from None
+        if call.gives_text() or (name.value == "map" and self.orders_as_text(arguments[-1])):
+            self.texts.add(run)
+        return run
 
     def text_at(self, start: int, end: int) -> str | None:
         """Return the string if the token range is a single string literal, else None."""

@@ -13,6 +13,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
+from node.language.v2.expressions.numeric_strings import CONVERT, is_numeric
 from node.language.v2.expressions.scope import (
     LIST_LENGTH_MAX,
     TEXT_LENGTH_MAX,
@@ -175,13 +176,18 @@ def number(value: Value, what: str) -> float:
             raise ExpressionError(
                 f"a number with {len(str(abs(value)))} digits is too large for {what}"
             ) from None
-    raise ExpressionError(f"{what} needs a number, got {kind_name(value)}")
+    raise ExpressionError(f"{what} needs a number, got {kind_name(value)}{conversion_hint(value)}")
+
+
+def conversion_hint(*values: Value) -> str:
+    """Return the end of an error message that suggests `number()` if one of the values is a numeric string."""
+    return f"; {CONVERT}" if any(map(is_numeric, values)) else ""
 
 
 def _check_numbers(left: Value, right: Value, sign: str) -> None:
     for value in (left, right):
         if type(value) not in _NUMBERS:
-            raise ExpressionError(f"{sign} needs a number, got {kind_name(value)}")
+            raise ExpressionError(f"{sign} needs a number, got {kind_name(value)}{conversion_hint(value)}")
 
 
 def _as_float(value: float) -> float:
@@ -376,7 +382,10 @@ def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
         return left, right
     if left_kind in _NUMBERS and right_kind in _NUMBERS:
         return (left, right) if left_kind is right_kind else _coerce_numbers(left, right)
-    raise ExpressionError(f"< and > compare two numbers, two strings or two dates; got {_pair(left, right)}")
+    hint = conversion_hint(left, right) if left_kind in _NUMBERS or right_kind in _NUMBERS else ""
+    raise ExpressionError(
+        f"< and > compare two numbers, two strings or two dates; got {_pair(left, right)}{hint}"
+    )
 
 
 def contains(needle: Value, haystack: Value) -> bool:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import datetime
 
@@ -26,6 +27,7 @@ All replicas compute some policy keys, and must agree on them whatever release t
 """
 emulate_release_0_2: ContextVar[bool] = ContextVar("level2.as_in_0_2", default=False)
 """If true, functions behave exactly as in release 0.2.0. See `emulate_release_0_1`."""
+_tolerates_mistakes: ContextVar[bool] = ContextVar("level2.tolerates_mistakes", default=False)
 
 
 class ExpressionError(ValueError):
@@ -55,6 +57,25 @@ class ExpressionError(ValueError):
 
 class MissingValue(ExpressionError):
     """A name, field or element does not exist. `??` and `?.` treat this as null."""
+
+
+def reject_mistake(message: str) -> None:
+    """Raise `ExpressionError` for an operation that has a result, but probably not the intended one."""
+    if not _tolerates_mistakes.get():
+        raise ExpressionError(message)
+
+
+@contextmanager
+def tolerating_mistakes() -> Iterator[None]:
+    """Disable `reject_mistake`, so that expressions give the same values as in release 0.23.0.
+
+    This is for values that replicas of different releases must agree on, and for recomputing recorded values.
+    """
+    token = _tolerates_mistakes.set(True)
+    try:
+        yield
+    finally:
+        _tolerates_mistakes.reset(token)
 
 
 def _no_clock() -> datetime:
@@ -123,7 +144,6 @@ class ExpressionScope:
         "now",
         "secrets",
         "texts",
-        "warnings",
         "work_left",
     )
 
@@ -136,7 +156,6 @@ class ExpressionScope:
         now: Callable[[], datetime] = _no_clock,
         secrets: Mapping[str, Value] | None = None,
         link: SignedLinkFactory | None = None,
-        warnings: set[str] | None = None,
     ) -> None:
         self.names = names
         self.current = current
@@ -147,7 +166,6 @@ class ExpressionScope:
         self.calls_left = CALLS_MAX
         self.work_left: int | None = None
         self.texts: FilledTexts | None = None  # If it is set, each filled-in template is recorded here.
-        self.warnings = set() if warnings is None else warnings  # See `numeric_strings.py`.
 
     def count_call(self, size: int) -> None:
         """Charge one call of a lambda whose body has `size` tokens."""

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from node.language.steps.base import RunState, Services, Step, StepFailed
+from node.language.v2.expressions.missing_fields import absent_field_problem
 from node.language.v2.expressions.operators import json_text, kind_name
 from node.language.v2.formats.csv_writing import columns_of, write_table
 from node.language.v2.formats.excel import write_excel
@@ -73,7 +74,7 @@ def _table(value: Value, data: Mapping[str, Any], delimiter: str) -> str:
 
 
 def table_of(value: Value, columns: Sequence[str] | None) -> tuple[list[dict[str, Value]], Sequence[str]]:
-    """Return the rows and column names of a table. Raises `ValueError` if the value is not a table."""
+    """Return the rows and column names of a table. Raises `ValueError` for other values, and unknown columns."""
     rows = value if isinstance(value, list) else [value]
     for index, row in enumerate(rows):
         if type(row) is not dict:
@@ -83,6 +84,10 @@ def table_of(value: Value, columns: Sequence[str] | None) -> tuple[list[dict[str
                 else f"got {_with_article(kind_name(row))}"
             )
             raise ValueError(f"a table is an array of objects, or one object; {got}")
+    if problem := absent_field_problem(rows, columns or ()):
+        raise ValueError(
+            f"{problem} For an empty column, add the field as null: rows.map(row => merge({{name: null}}, row))"
+        )
     return rows, columns_of(rows) if columns is None else columns
 
 

@@ -18,6 +18,7 @@ from node.language.v2.expressions.scope import (
     ExpressionScope,
     LambdaFunction,
     SampleSecrets,
+    tolerating_mistakes,
 )
 from node.language.v2.expressions.templates import split_template, to_template_text
 from node.language.v2.lineage.traced_functions import trace_call
@@ -72,7 +73,8 @@ class TracingScope(ExpressionScope):
         self.current = bound["input"].value if "input" in bound else current
         self.bound, self.frame = bound, _TraceFrame()
         try:
-            run(self)
+            with tolerating_mistakes():  # The traced step may have run in an earlier release.
+                run(self)
         except (ExpressionError, RecursionError):
             return ValueTrace(UNKNOWN, text, self.frame.parts)
         finally:

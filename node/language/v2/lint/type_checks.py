@@ -1,4 +1,4 @@
-"""Validation warnings about strings that an expression uses as numbers.
+"""Finds the expressions that use a string as a number, and therefore fail or are always false.
 
 Types are known for literals, arithmetic, some functions, declared inputs, and the results of some steps. An expression
 whose types are unknown is checked when it runs, by `numeric_strings.py`.
@@ -13,10 +13,11 @@ from node.language.definition import InputSpec, ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions.grammar import CompiledExpression, ExpressionParser
 from node.language.v2.expressions.numeric_strings import (
-    HOW_TO_CONVERT,
-    HOW_TO_JOIN,
-    OPERATOR_CHECKS,
-    numeric_value,
+    ADDS_NUMBER,
+    ADDS_STRINGS,
+    CONVERT,
+    ORDERS,
+    is_numeric,
 )
 from node.language.v2.expressions.scope import Closure
 from node.language.v2.expressions.templates import StepData, split_template
@@ -28,6 +29,7 @@ parsed_chars_max: Final = 200_000
 _NUMBER_FUNCTIONS: Final = frozenset(
     {"number", "sum", "avg", "abs", "floor", "ceil", "round", "sqrt", "pow", "length", "size", "indexOf"}
 )
+_ARITHMETIC: Final = frozenset({"-", "*", "/", "%", "**"})
 _ELEMENT_STEPS: Final = frozenset(
     {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
 )
@@ -35,9 +37,9 @@ _ELEMENT_STEPS: Final = frozenset(
 
 
 class _Type(NamedTuple):
-    """The static type of a value. Ordinary text has the empty kind, like a value of an unknown type."""
+    """The static type of a value. The kind is empty if the type is unknown."""
 
-    kind: str = ""  # "number", "string" (may be numeric), "numeric string" or ""
+    kind: str = ""  # "number", "string" (may be numeric), "numeric string", "words" (never numeric) or ""
     fields: Mapping[str, _Type] = {}
 
 
@@ -45,10 +47,11 @@ _UNKNOWN: Final = _Type()
 _NUMBER: Final = _Type("number")
 _STRING: Final = _Type("string")
 _NUMERIC_STRING: Final = _Type("numeric string")
+_WORDS: Final = _Type("words")
 
 
 def strings_used_as_numbers(plan: Plan) -> list[ValidationIssue]:
-    """Warn where a string that is or may be numeric is added to a number, or compared as if it were a number."""
+    """Return the errors of operators whose operands are known to be a string and a number, or numeric strings."""
     inputs = _Type(fields={name: _input_type(spec) for name, spec in plan.definition.inputs.items()})
     checker = _Checker(plan, inputs)
     found = [(step.step.index, text) for step in plan.steps for text in checker.check(step)]
@@ -65,7 +68,7 @@ class _Checker:
         self._chars_left = parsed_chars_max
 
     def check(self, step: StepPlan) -> set[str]:
-        """Return the warnings for one step."""
+        """Return the errors of one step."""
         data = step.step.data
         names = {"inputs": self._inputs}
         if step.type not in _ELEMENT_STEPS:
@@ -73,16 +76,18 @@ class _Checker:
             if self._plan.is_compensation_entry(step):
                 given, result = self._input_type(step.sources[:-1]), self._input_type(step.sources[-1:])
                 names["input"] = _Type(fields={"input": given, "result": result})
-        warnings: set[str] = set()
+        problems: set[str] = set()
         types: dict[str, _Type] = {}
         for expression in data.expressions if isinstance(data, StepData) else ():
             self._chars_left -= len(expression.text)
             if self._chars_left >= 0:
                 parser = _TypingParser(expression.text, names, self._results)
                 types[expression.text] = parser.type_of(parser.parse())
-                warnings |= parser.warnings
+                # An expression that tests a type may never reach the operator.
+                if not any(call.name == "type" for call in expression.calls):
+                    problems |= parser.problems
         self._results[step.id] = self._result_type(step, types)
-        return warnings
+        return problems
 
     def _input_type(self, sources: Sequence[tuple[str, str | None]]) -> _Type:
         is_known = len(sources) == 1 and sources[0][1] is None
@@ -105,13 +110,10 @@ class _Checker:
 
 
 def _input_type(spec: InputSpec) -> _Type:
-    """Return the type of a declared input. Its format, choices or default can show that it is ordinary text."""
+    """Return the type of a declared input. Its choices can show that it is always numeric."""
     if spec.type != "string":
         return _NUMBER if spec.type == "number" else _UNKNOWN
-    examples = spec.choices or ([spec.default] if spec.default else [])
-    if spec.format is not None or (examples and all(numeric_value(each) is None for each in examples)):
-        return _UNKNOWN
-    return _NUMERIC_STRING if examples else _STRING
+    return _NUMERIC_STRING if spec.choices and all(map(is_numeric, spec.choices)) else _STRING
 
 
 def _schema_type(schema: Any, depth_left: int = 5) -> _Type:
@@ -121,7 +123,7 @@ def _schema_type(schema: Any, depth_left: int = 5) -> _Type:
     if schema.get("type") in ("number", "integer"):
         return _NUMBER
     if schema.get("type") == "string":
-        return _UNKNOWN if "enum" in schema or "format" in schema else _STRING
+        return _UNKNOWN if "format" in schema else _STRING
     fields = schema.get("properties")
     if not isinstance(fields, dict):
         return _UNKNOWN
@@ -137,23 +139,24 @@ def _data_type(data: Any, types: Mapping[str, _Type]) -> _Type:
         return (
             types.get(first.text, _UNKNOWN)
             if isinstance(first, CompiledExpression) and not others
-            else _UNKNOWN
+            else _STRING
         )
     if type(data) in (int, float):
         return _NUMBER
-    return _UNKNOWN if numeric_value(data) is None else _NUMERIC_STRING
+    if type(data) is str:
+        return _NUMERIC_STRING if is_numeric(data) else _WORDS
+    return _UNKNOWN
 
 
 class _TypingParser(ExpressionParser):
-    """Parses a valid expression, infers the types of its parts, and collects warnings."""
+    """Parses a valid expression, infers the types of its parts, and collects errors."""
 
     def __init__(self, text: str, names: Mapping[str, _Type], results: Mapping[str, _Type]) -> None:
         super().__init__(text)
-        self.warnings: set[str] = set()
+        self.problems: set[str] = set()
         self._names = names
         self._results = results
         self._types: dict[Closure, _Type] = {}
-        self._literals: dict[Closure, str] = {}
 
     def type_of(self, run: Closure) -> _Type:
         return self._types.get(run, _UNKNOWN)
@@ -167,9 +170,8 @@ class _TypingParser(ExpressionParser):
         run = super().primary()
         if token.kind == "number":
             return self._typed(run, _NUMBER)
-        if token.kind == "text" and numeric_value(literal := self.text_at(start, self.at)) is not None:
-            self._literals[run] = str(literal)
-            return self._typed(run, _NUMERIC_STRING)
+        if token.kind == "text":
+            return self._typed(run, _NUMERIC_STRING if is_numeric(self.text_at(start, self.at)) else _WORDS)
         if self.free_at[-1:] == [start] and self.at == start + 1:
             return self._typed(run, self._name_type(token.value))
         return run
@@ -197,8 +199,12 @@ class _TypingParser(ExpressionParser):
         return self._typed(run, _NUMBER if name.value in _NUMBER_FUNCTIONS else _UNKNOWN)
 
     def join(self, run: Closure, sign: str, *parts: Closure) -> Closure:
-        if sign == "??" and self.type_of(parts[1]).kind:
-            self._typed(run, self.type_of(parts[0]))
+        if sign in ("?", "??"):
+            first, second = map(self.type_of, parts[-2:])
+            if first == second:
+                self._typed(run, first)
+            elif not {first.kind, second.kind} & {"", "number"}:
+                self._typed(run, _STRING)
         return super().join(run, sign, *parts)
 
     def unary(self) -> Closure:
@@ -208,26 +214,24 @@ class _TypingParser(ExpressionParser):
 
     def binary(self, sign: str, left: Closure, right: Closure, position: int) -> Closure:
         kinds = {self.type_of(left).kind, self.type_of(right).kind}
-        if problem := self._problem(sign, kinds, self._literals.get(left), self._literals.get(right)):
-            advice = f"{HOW_TO_CONVERT}. {HOW_TO_JOIN}" if sign == "+" else f"{HOW_TO_CONVERT}."
+        if problem := self._problem(sign, kinds, left, right):
             shown = self.text if len(self.text) <= 120 else self.text[:117] + "..."
-            self.warnings.add(f"{sign} {problem} (at character {position + 1} of: {shown}). {advice}")
-        is_number = sign in ("-", "*", "/", "%", "**") or (sign == "+" and kinds == {"number"})
+            self.problems.add(f"{problem} (at character {position + 1} of: {shown})")
+        is_number = sign in _ARITHMETIC or (sign == "+" and kinds == {"number"})
         return self._typed(super().binary(sign, left, right, position), _NUMBER if is_number else _UNKNOWN)
 
-    def _problem(self, sign: str, kinds: set[str], left: str | None, right: str | None) -> str:
-        """Describe what an operator does wrong with these kinds. `left` and `right` are numeric string literals."""
-        is_ordering = sign in ("<", "<=", ">", ">=")
-        if "number" in kinds and kinds & {"string", "numeric string"}:
-            if sign == "+":
-                return "joins a string and a number as text instead of adding them"
-            if sign in ("==", "!="):
-                return "compares a string with a number, and they are never equal"
-            return "cannot compare a string with a number, so the step fails" if is_ordering else ""
-        if left is not None and right is not None and sign in OPERATOR_CHECKS:
-            found: set[str] = set()
-            OPERATOR_CHECKS[sign](found, left, right)
-            return "treats numeric strings as text" if found else ""
-        if is_ordering and "numeric string" in kinds and "" not in kinds:
-            return "orders strings alphabetically, not by their numeric value"
-        return ""
+    def _problem(self, sign: str, kinds: set[str], left: Closure, right: Closure) -> str:
+        """Return why an operator cannot be right for operands of these kinds, or ""."""
+        has_string = bool(kinds - {"", "number"})
+        is_mixed, are_numeric = has_string and "number" in kinds, kinds == {"numeric string"}
+        if sign in _ARITHMETIC:
+            return f"{sign} needs a number, got a string; {CONVERT}" if has_string else ""
+        if sign == "+":
+            if left in self.texts or right in self.texts:
+                return ""
+            return ADDS_NUMBER if is_mixed else ADDS_STRINGS if are_numeric else ""
+        if sign == "in" or (sign in ("==", "!=") and (not is_mixed or "words" in kinds)):
+            return ""
+        if is_mixed:
+            return f"{sign} cannot compare a number with a string; {CONVERT}"
+        return ORDERS if are_numeric and not (self.orders_as_text(left) or self.orders_as_text(right)) else ""

@@ -9,7 +9,7 @@ from node.language import codec
 from node.language.messages import ApprovalPrompt
 from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
 from node.language.v2.expressions.operators import scalar_text, to_plain_value
-from node.language.v2.shapes import duration_s, has_template
+from node.language.v2.shapes import duration_s, has_template, missing_unit_problem
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.approval_decisions import (
     CLAIMED_BY,
@@ -42,6 +42,10 @@ def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services
     data, raw = step.data or {}, step.raw or {}
     name = _text(signal_name(step.id, step.type, data))
     prompt = _build_prompt(data)
+    if prompt and data.get("escalate"):
+        written = raw["escalate"]["after"] if isinstance(raw["escalate"], dict) else raw["escalate"]
+        if problem := missing_unit_problem("escalate.after", written, data["escalate"]["after"]):
+            raise _invalid(problem)
     approvers = data.get("approvers")
     if not has_template(raw.get("approvers")) and not (prompt and approvers):
         approvers = None

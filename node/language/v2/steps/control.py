@@ -375,6 +375,11 @@ def spawn(items: list[Value], max_concurrency: int, tolerated_failures: int, car
     return Suspend("spawn", data=request)
 
 
+def first_index_of(request: Mapping[str, Value]) -> int:
+    """Return the `index` of a spawn's first item. A `while_loop` carries the number of its started iterations."""
+    return int(request["carry"]) - 1 if type(request["carry"]) is float else 0
+
+
 def wait_while_loop(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services
 ) -> Suspend | None:

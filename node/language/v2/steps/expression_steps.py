@@ -12,8 +12,15 @@ from typing import Any
 from node.language.steps.base import RunState, Services, Step, StepFailed
 from node.language.v2.expressions.functions import identity_key, sorted_by, text_of
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
-from node.language.v2.expressions.numeric_strings import check_sort_keys
-from node.language.v2.expressions.operators import kind_name, sum_numbers, to_plain_value
+from node.language.v2.expressions.missing_fields import absent_field_problem
+from node.language.v2.expressions.numeric_strings import check_distinct, check_sort_keys, sort_step_message
+from node.language.v2.expressions.operators import (
+    conversion_hint,
+    json_text,
+    kind_name,
+    sum_numbers,
+    to_plain_value,
+)
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.value_previews import describe_element, preview_value
 from node.language.values import Value
@@ -49,7 +56,6 @@ def scope_of(inputs: Sequence[Value], state: RunState, services: Services, **nam
         now=services.now,
         secrets=services.secrets,
         link=services.link,
-        warnings=state.warnings,
     )
 
 
@@ -216,7 +222,7 @@ def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Serv
     """Map each element to an expression's value or to one of its fields."""
     items, data = array_of(step, inputs), _data(step)
     if data.get("field"):
-        results = [_field_of(step, item, data["field"], index) for index, item in enumerate(items)]
+        results = _column(step, items, data["field"], "expression")
     else:
         elements = ElementEvaluator(step, "expression", data.get("expression"), state, services, items)
         results = [elements.evaluate(index, item) for index, item in enumerate(items)]
@@ -228,6 +234,19 @@ def run_map(step: Step, inputs: Sequence[Value], state: RunState, services: Serv
         "successful": count,
         "failed": 0.0,
     }
+
+
+def _column(step: Step, items: list[Value], field: str, alternative: str) -> list[Value]:
+    """Return a field of each element, and fail if none has it. `alternative` names the expression setting."""
+    if problem := absent_field_problem(items, [field]):
+        text = f"{step.type}: {problem} If it is optional, use the {alternative} {_path_to(field)} ?? null"
+        raise StepFailed(text, code="expression", retryable=False)
+    return [_field_of(step, item, field, index) for index, item in enumerate(items)]
+
+
+def _path_to(field: str) -> str:
+    """Return the expression that reads a field of the current element."""
+    return f"item.{field}" if field.isascii() and field.isidentifier() else f"item[{json_text(field)}]"
 
 
 def _field_of(step: Step, item: Value, field: str, index: int = -1) -> Value:
@@ -303,45 +322,49 @@ def run_partition(step: Step, inputs: Sequence[Value], state: RunState, services
     }
 
 
-def _key_function(
-    step: Step,
-    data: dict[str, Any],
-    fields: Sequence[str],
-    state: RunState,
-    services: Services,
-    items: list[Value],
-) -> Callable[[int, Value], Value] | None:
-    """Return the key function for sorting, grouping or comparing: `key`, or else the first of `fields` that is set."""
-    if data.get("key"):
-        return ElementEvaluator(step, "key", data["key"], state, services, items).evaluate
-    for name in fields:
-        if data.get(name):
-            field = data[name]
-            return lambda index, item: _field_of(step, item, field, index)
-    return None
+def _keys(
+    step: Step, field: str | None, state: RunState, services: Services, items: list[Value]
+) -> list[Value]:
+    """Return each element's key for sorting, grouping or comparing: `key`, or else `field`, or else the element."""
+    if text := _data(step).get("key"):
+        elements = ElementEvaluator(step, "key", text, state, services, items)
+        return [elements.evaluate(index, item) for index, item in enumerate(items)]
+    return _column(step, items, field, "key") if field else items
 
 
 def run_sort(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
     """Sort by the `key` expression or by `field`, in `asc` or `desc` order. The sort is stable, with nulls first."""
     items, data = array_of(step, inputs), _data(step)
     order = (data.get("order") or "asc").lower()
-    key = _key_function(step, data, ("field",), state, services, items)
-    keyed = [(item if key is None else key(index, item), item) for index, item in enumerate(items)]
+    key, field = data.get("key"), data.get("field")
+    keys = _keys(step, field, state, services, items)
     try:
-        result = sorted_by(keyed, order)
+        if not (key and compile_expression(key).is_text):
+            check_sort_keys(keys, sort_step_message(key or (_path_to(field) if field else "item")))
+        result = sorted_by(list(zip(keys, items, strict=True)), order)
     except ExpressionError as error:
-        raise expression_failure(step, "key" if key else "order", error) from None
-    check_sort_keys(state.warnings, [value for value, _ in keyed])
-    return {"sorted": result, "count": float(len(items)), "field": data.get("field") or "", "order": order}
+        raise expression_failure(step, "key" if key else "field" if field else "sort", error) from None
+    return {"sorted": result, "count": float(len(items)), "field": field or "", "order": order}
 
 
 def run_unique(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
     """Remove duplicates by the `key` expression, `field` or `by_field`. The first occurrence stays."""
     items, data = array_of(step, inputs), _data(step)
-    key = _key_function(step, data, ("field", "by_field"), state, services, items)
+    field = None if data.get("key") else data.get("field") or data.get("by_field")
+    keys = _keys(step, field, state, services, items)
+    try:
+        check_distinct(keys)
+    except ExpressionError as error:
+        raise expression_failure(step, "unique", error) from None
     seen: dict[str, Value] = {}
-    for index, item in enumerate(items):
-        value = item if key is None else key(index, item)
+    for index, (value, item) in enumerate(zip(keys, items, strict=True)):
+        if value is None and field and field not in item:
+            raise StepFailed(
+                f"unique: {describe_element(index, item)} has no field {field!r}; to keep all such rows, use the key "
+                f"{_path_to(field)} ?? [index]",
+                code="expression",
+                retryable=False,
+            )
         seen.setdefault(identity_key(value), item)
     selected = list(seen.values())
     return {
@@ -363,18 +386,20 @@ _AGGREGATES: dict[str, tuple[str, Callable[[list[Value]], Value]]] = {
 def run_group_by(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
     """Group elements by the text of the `key` expression, `field` or `key_field`, and aggregate each group."""
     items, data = array_of(step, inputs), _data(step)
-    key = _key_function(step, data, ("field", "key_field"), state, services, items)
-    if key is None:
+    field = data.get("field") or data.get("key_field")
+    if not (field or data.get("key")):
         raise StepFailed("group_by needs a field or a key", code="invalid_data", retryable=False)
     groups: dict[str, list[Value]] = {}
-    for index, item in enumerate(items):
-        groups.setdefault(text_of(key(index, item)), []).append(item)
+    for key, item in zip(_keys(step, field, state, services, items), items, strict=True):
+        groups.setdefault(text_of(key), []).append(item)
     aggregate, value_field = data.get("aggregate") or "count", data.get("value_field") or ""
+    if aggregate != "count" and (problem := absent_field_problem(items, [value_field])):
+        raise StepFailed(f"group_by.value_field: {problem}", code="expression", retryable=False)
     result: dict[str, Value] = {
         "groups": groups,
         "group_count": float(len(groups)),
         "input_count": float(len(items)),
-        "field": data.get("field") or data.get("key_field") or "",
+        "field": field or "",
         "aggregate": aggregate,
     }
     if aggregate == "count":
@@ -399,7 +424,8 @@ def _number_of(step: Step, item: Value, field: str) -> Value:
     if type(value) in (float, int):
         return value
     raise StepFailed(
-        f"{step.type} adds up field {field!r}, which is {kind_name(value)} in `{preview_value(item)}`",
+        f"{step.type} adds up field {field!r}, which is {kind_name(value)} in `{preview_value(item)}`"
+        f"{conversion_hint(value)}",
         code="wrong_type",
         retryable=False,
     )
@@ -412,7 +438,7 @@ def run_flat_map(step: Step, inputs: Sequence[Value], state: RunState, services:
         elements = ElementEvaluator(step, "expression", data["expression"], state, services, items)
         parts = [elements.evaluate(index, item) for index, item in enumerate(items)]
     elif data.get("field"):
-        parts = [_field_of(step, item, data["field"], index) for index, item in enumerate(items)]
+        parts = _column(step, items, data["field"], "expression")
     else:
         parts = list(items)
     flattened = [inner for part in parts for inner in (part if isinstance(part, list) else [part])]

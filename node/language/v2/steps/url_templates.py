@@ -165,12 +165,13 @@ def _evaluate(
                 if value is not None:
                     return value, parts
             return _evaluate(second, joined, scope)
-        case Composition("+", (first, second)):
+        case Composition("+", (first, second), is_text):
             left, left_parts = _evaluate(first, joined, scope)
             right, right_parts = _evaluate(second, joined, scope)
             value = operators.add(left, right)
             if type(value) is str:
-                check_addition(scope.warnings, left, right)
+                if not is_text:
+                    check_addition(left, right)
                 return value, left_parts + right_parts
         case _:
             value = run(scope)

@@ -12,10 +12,12 @@ from node.language.datetimes import is_date_time
 from node.language.steps.arithmetic import Arithmetic
 from node.language.steps.array_shapes import run_range, run_zip
 from node.language.steps.base import RunFunction, RunState, Services, Step, StepFailed
+from node.language.steps.extract_transform import run_extract
 from node.language.steps.operations import run_operation
 from node.language.steps.schema import run_schema_validator_level2
 from node.language.steps.state import run_accumulator, run_context_constant, run_context_variable, run_counter
 from node.language.v2.expressions import operators
+from node.language.v2.expressions.missing_fields import field_hint
 from node.language.v2.expressions.operators import kind_name
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.steps.expression_steps import array_of
@@ -81,6 +83,22 @@ def run_zip_of_arrays(step: Step, inputs: Sequence[Value], state: RunState, serv
     return run_zip(_with_data(step, arrays=arrays), inputs, state, services)
 
 
+def run_extract_of_fields(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Run `extract`, and reject a missing field in `fields`, which version 1 omits from the result."""
+    data = step.data or {}
+    if inputs and type(inputs[0]) is dict:
+        for name in data["fields"] or () if data["field"] is None else [data["field"]]:
+            if name not in inputs[0]:
+                hint = (
+                    field_hint(name, inputs[0])
+                    or "; to select optional fields, use the function pick(input, […])"
+                )
+                raise StepFailed(
+                    f"extract: the input has no field {name!r}{hint}", code="expression", retryable=False
+                )
+    return run_extract(step, inputs, state, services)
+
+
 def _with_values_of_level2(run: RunFunction) -> RunFunction:
     """Wrap a context step so that it preserves big integers, and time strings with `t`, `z` or a leap second."""
 
@@ -103,6 +121,7 @@ def _converted(entry: Mapping[str, Any]) -> Mapping[str, Any]:
 VARIANTS: Final[Mapping[str, RunFunction]] = {
     "range": run_range_of_numbers,
     "zip": run_zip_of_arrays,
+    "extract": run_extract_of_fields,
     "operation": _with_exact_arithmetic(run_operation),
     "accumulator": _with_exact_arithmetic(run_accumulator),
     "counter": _with_exact_arithmetic(run_counter),

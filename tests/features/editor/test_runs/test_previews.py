@@ -91,7 +91,14 @@ def test_a_later_iteration_of_a_while_loop_gets_the_earlier_results() -> None:
     flow = build_workflow(
         {"a": "1", "w": ("while_loop", {"condition": "< 99"}), "b": "input * 3"}, "a>w.body>b"
     )
-    assert value(flow, "b", "[input, index]", item=(2,)) == [9, 0]
+    assert value(flow, "b", "[input, index]", item=(2,)) == [9, 2]
+
+
+def test_index_counts_the_iterations_of_a_previewed_while_loop() -> None:
+    steps = {"a": "[]", "w": ("while_loop", {"condition": "index < 3"}), "b": "input + [index]", "c": "1"}
+    flow = build_workflow(steps, "a>w.body>b w.done>c")
+    assert value(flow, "b", "input", item=(2,)) == [0, 1]
+    assert value(flow, "c", "final_value") == [0, 1, 2]
 
 
 @pytest.mark.parametrize(

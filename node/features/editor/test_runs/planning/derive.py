@@ -414,9 +414,7 @@ class _DefinitionBuilder:
             self.edges += [EditorEdge(loop, name, None, -1), EditorEdge(name, f"{name}:end", "item", -1)]
             inner = [name]
         if self.enclosing_loops:
-            self.given[INDEXES] = [
-                self.workflow.index_in(loop, self._path(loop)[-1]) for loop in self.enclosing_loops
-            ]
+            self.given[INDEXES] = [float(self._path(loop)[-1]) for loop in self.enclosing_loops]
 
     # --- final checks and assembly
 

@@ -330,10 +330,6 @@ class EditorWorkflow:
         rule = inputs_of if self.level == 1 else gather_guarded if self.is_guard(edge_ref.target) else gather
         return rule([(edge_ref.source, edge_ref.handle)], {edge_ref.source: value}) is not None
 
-    def index_in(self, loop: str, number: int) -> float:
-        """Return the `index` that a loop body sees. Each `while_loop` iteration is a single item with index 0."""
-        return 0.0 if self.steps[loop].type == "while_loop" else float(number)
-
     def enclosing_loops(self, step_id: str) -> list[str]:
         """Return the loops that enclose the step, outermost first."""
         found = []

@@ -30,7 +30,7 @@ from node.language.mocks.provided_results import missing_item_message
 from node.language.mocks.sample_steps import SAMPLE_ID
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
 from node.language.v2.plan import ERROR_PORT
-from node.language.v2.steps.control import caught_error, error_value
+from node.language.v2.steps.control import caught_error, error_value, first_index_of
 from node.language.values import Value, with_floats
 
 steps_computed_max: Final = 5000
@@ -256,7 +256,8 @@ class StepValueResolver:
         assert kind.wait is not None
         value = self._call(kind.wait, step, inputs, state) or self._call(kind.run, step, inputs, state)
         while type(value) is Suspend:
-            results = [self._run_iteration(step.id, *each) for each in enumerate(value.data["items"])]
+            items = enumerate(value.data["items"], first_index_of(value.data))
+            results = [self._run_iteration(step.id, *each) for each in items]
             state.resumed = [value.data["carry"], results, 0.0, None]
             value = self._call(kind.run, step, inputs, state)
         return value
@@ -284,8 +285,8 @@ class StepValueResolver:
         def run(step: Step, inputs: list[Value], state: RunState) -> Value:
             if step.type == "while_loop":
                 item = inputs[0] if inputs else None
-                for _ in range(index):
-                    item = self._run_iteration(loop, 0, item)
+                for earlier in range(index):
+                    item = self._run_iteration(loop, earlier, item)
                 return item
             wait = self._type_of(step).wait
             assert wait is not None
@@ -415,8 +416,7 @@ class StepValueResolver:
         if self.outer is None:
             return None
         item = None if self.item.missing else self.item.value
-        index = self.workflow.index_in(self.loop, self.path[-1])
-        return {"item": item, "index": index, "outer": self.outer.loop_frame()}
+        return {"item": item, "index": float(self.path[-1]), "outer": self.outer.loop_frame()}
 
     def _replay(self, ids: Sequence[str], state: RunState) -> MissingValues:
         """Run the shared-state steps that are not skipped, and return any missing values."""

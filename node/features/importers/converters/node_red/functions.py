@@ -279,15 +279,16 @@ def _native_expression(rule: Tree) -> str:
     if at["kind"] != "msg" or not _NAME.fullmatch(at["value"]) or rule["does"] in ("change", "move"):
         return ""
     name = literal(at["value"])
+    without = f"(has(m.msg, {name}) ? omit(m.msg, [{name}]) : m.msg)"
     if rule["does"] == "delete":
-        return f"omit(m.msg, [{name}])"
+        return without
     if to["kind"] == "fixed":
         return f"merge(m.msg, {{{name}: {literal(to['value'])}}})"
     if to == {"kind": "date", "value": ""}:
         return f"merge(m.msg, {{{name}: floor(max(m.at, toEpochMillis(now())))}})"
     if to["kind"] == "msg" and _NAME.fullmatch(to["value"]):
         other = literal(to["value"])
-        return f"has(m.msg, {other}) ? merge(m.msg, {{{name}: m.msg[{other}]}}) : omit(m.msg, [{name}])"
+        return f"has(m.msg, {other}) ? merge(m.msg, {{{name}: m.msg[{other}]}}) : {without}"
     return ""
 
 

@@ -22,6 +22,7 @@ from node.features.importers.converters.states.fields import (
     objects,
 )
 from node.features.importers.converters.states.values import StateDataFlow
+from node.language.v2.expressions.numeric_strings import is_numeric
 
 _COMPARISON: Final = re.compile(
     r"(String|Numeric|Timestamp|Boolean(?=Equals))(Equals|LessThan|GreaterThan|LessThanEquals|GreaterThanEquals)(Path)?"
@@ -123,11 +124,10 @@ def _comparison(values: StateDataFlow, name: str, rule: Tree, base: str) -> str:
     ):
         raise invalid(where, f"{name} has a value of the wrong type")
     else:
-        tests, right = (
-            [] if sign == "==" and kind != "Timestamp" else [variable.is_a(kind)],
-            literal(rule[name]),
-        )
-    left = variable.value
+        right = literal(rule[name])
+        never_fails = sign == "==" and kind in ("String", "Boolean") and not is_numeric(rule[name])
+        tests = [] if never_fails else [variable.is_a(kind)]
+    left = f"string({variable.value})" if kind == "String" and sign != "==" else variable.value
     compared = (
         f"parseDate({left}) {sign} parseDate({right})" if kind == "Timestamp" else f"{left} {sign} {right}"
     )
@@ -164,7 +164,7 @@ class _Variable:
             else:
                 pieces[-1] += written[-1]
         if len(pieces) == 1:
-            return f"{self.value} == {literal(pieces[0])}"
+            return f"{self.is_a('String')} and {self.value} == {literal(pieces[0])}"
         first, *middle, last = pieces
         if middle:  # atomic groups prevent backtracking
             inner = "".join(f"(?>[\\s\\S]*?{_escape_regex(each)})" for each in middle)

@@ -34,14 +34,15 @@ _CONSTANT: Final = re.compile(
 _PATH: Final = re.compile(r"""\$(?:\[(?:'(?:[^'\\]|\\.)*'|[^'\]\[])*\]|\\.|[^,()\[\\])*""")
 _NEXT: Final = re.compile(r"\s*([,)])\s*")
 
+# ArrayContains and ArrayUnique wrap the elements in arrays, in which 1 and "1" are unequal without an error.
 _FORMULAS: Final[Mapping[tuple[str, int], str]] = {
     ("StringToJson", 1): "parseJson({0})",
     ("JsonToString", 1): "toJson({0})",
     ("ArrayPartition", 2): "chunk({0}, round({1}))",
-    ("ArrayContains", 2): "({1} in " + as_array("{0}") + ")",
+    ("ArrayContains", 2): "([{1}] in " + as_array("{0}") + ".map(each => [each]))",
     ("ArrayGetItem", 2): as_array("{0}") + '[{1} >= 0 ? {1} : "a place from 0"]',
     ("ArrayLength", 1): "length" + as_array("{0}"),
-    ("ArrayUnique", 1): "unique({0})",
+    ("ArrayUnique", 1): "unique({0}, each => [each])",
     ("ArrayRange", 3): "range(round({0}), round({1}) + ({2} > 0 ? 1 : -1), round({2}))",
     ("Base64Encode", 1): "base64({0})",
     ("Base64Decode", 1): "text(fromBase64({0}))",
