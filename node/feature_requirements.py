@@ -20,6 +20,7 @@ from node.feature_levels import (
     INPUT_FORMS_LEVEL,
     LABELS_LEVEL,
     LEVEL_0_23,
+    LEVEL_0_24,
     PACKAGES_LEVEL,
     POLICY_LABELS_LEVEL,
     REGIONS_LEVEL,
@@ -156,6 +157,15 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         FeatureRequirement(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
         for place, policy in policies.items()
         if policy.concurrency is not None and policy.concurrency.scope is not None
+    ]
+    needs += [
+        FeatureRequirement(
+            LEVEL_0_24,
+            f"{places[control.step_ids[step]]}.data.scope",
+            f"a step of type `{control.step_types[step]}` has `scope`",
+        )
+        for step, scope in control.key_scopes.items()
+        if scope
     ]
     needs += [
         FeatureRequirement(LEVEL_0_23, f"{place}.{field}", "a policy key reads `item`")

@@ -30,6 +30,8 @@ file_bytes_max: Final = 10 * 1024 * 1024
 value_bytes_max: Final = 64 * 1024 * 1024
 
 _STDIN_TAKEN_KEY: Final = "cli.common.files.standard_input_taken"
+GENERIC_NAME: Final = "workflow"
+"""The file name, without its extension, that many folders have. It does not identify a workflow."""
 _FORMS: Final[dict[str, SourceFormat]] = {".json": "json", ".yaml": "yaml", ".yml": "yaml"}
 
 
@@ -77,7 +79,9 @@ def json_named_after_file(path: str, source: WorkflowSource) -> str:
     has_id = any(key.lower() == "workflow_id" for key in source.value)
     if has_id or not source.value or Path(path).suffix.lower() not in _FORMS:
         return source.json
-    name = Path(path).stem.encode(errors="replace").decode()
+    file = Path(path).absolute()
+    name = (file.stem == GENERIC_NAME and file.parent.name) or file.stem
+    name = name.encode(errors="replace").decode()
     return f'{source.json.rstrip().removesuffix("}")},"workflow_id":{json.dumps(name)}}}'
 
 

@@ -24,6 +24,7 @@ from cli.doctor import (
     region_checks,
     step_checks,
     trigger_checks,
+    version_checks,
 )
 from cli.doctor.findings import HealthFinding
 from cli.doctor.probes import closed_ports, data_directory, sync_s
@@ -38,6 +39,7 @@ from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.api.regions import RegionsOverview
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.api.triggers.schedules import Calendar
+from thaiyyal.api.workflows.releases import VersionProblems
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 
 clock_off_warn_s: Final = 2.0  # Matches `cluster members`. A busy node's message may be a second late.
@@ -74,6 +76,7 @@ class HealthFacts:
     calendars: Sequence[Calendar] = ()
     packages: Sequence[Package] = ()
     triggers: Mapping[str, MessageTriggerStatus] = field(default_factory=dict)
+    version_problems: VersionProblems | None = None
     template_workflows: Sequence[Mapping[str, Any]] = ()
     blockers: Mapping[str, Any] | None = None
     change_requests: Sequence[ChangeRequest] = ()  # Open requests only.
@@ -110,6 +113,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
             streams = await audit_stream_checks.gather(client) if audit is not None else ()
             leads = cluster.leader_id is not None
             blockers = await blocker_checks.gather(client) if leads else None
+            version_problems = await version_checks.gather(client) if leads else None
             suspended = await _suspended(client) if leads else ()
             analytics = await analytics_health.gather(client) if leads else analytics_health.AnalyticsHealth()
     except ClientError as error:
@@ -131,6 +135,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
         calendars=calendars,
         packages=packages,
         triggers=triggers,
+        version_problems=version_problems,
         template_workflows=template_workflows,
         blockers=blockers,
         change_requests=requests,
@@ -281,6 +286,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
     ]
     found += [_check_calendars(facts)] if facts.calendars else []
     found += trigger_checks.findings(facts.triggers)
+    found += version_checks.findings(facts.version_problems)
     found += origins.findings(facts.template_workflows)
     found += [_check_urgent_changes(facts)] if facts.urgent else []
     found += [_check_suspended_access(facts)] if facts.suspended else []

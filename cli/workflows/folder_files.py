@@ -1,7 +1,8 @@
 """Reads a folder that has one file for each workflow.
 
-In a plain folder, the file name is the workflow's ID. The `workflow_id` inside a definition is only part of that
-version's content, and can be anything. In a project, `workflow_id` is the ID, and the file name is its default.
+In a plain folder, the file name is the workflow's ID. The `workflow_id` inside a definition must match it, unless
+the registered workflow already has that `workflow_id`. In a project, `workflow_id` is the ID, and the file name is its
+default.
 """
 
 from __future__ import annotations

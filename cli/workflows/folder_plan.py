@@ -14,7 +14,14 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
-from cli.workflows.folder_files import WorkflowFile, WorkflowFolder, exit_on_problems, unread_files
+from cli.workflows.folder_files import (
+    WorkflowFile,
+    WorkflowFolder,
+    declared_id,
+    exit_on_problems,
+    unread_files,
+)
+from cli.workflows.folder_keys import FolderKeys
 from node.language.versions.calls import (
     describe_breakage,
     find_sub_workflow_calls,
@@ -193,6 +200,7 @@ async def plan_valid_workflows(
         for id in sorted({*registered, *folder.files} - folder.invalid)
     ]
     without_file = {item.id.lower(): item.id for item in items if item.file is None}
+    keys = FolderKeys(folder.files)
     for item in items:
         if item.file is None:
             item.state, item.action = "no_file", "delete" if options.prune else "none"
@@ -204,6 +212,9 @@ async def plan_valid_workflows(
         if item.action == "none":
             continue
         problems, warnings = await validator.findings(item.file)
+        problems += _id_mismatch(item, item.file)
+        if item.action == "register" and item.state != "held":
+            problems += await keys.problems(client, item.id, item.file)
         if problems:
             folder.problems.extend(problems)
             folder.invalid.add(item.id)
@@ -251,20 +262,29 @@ def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
 def _plan_new(
     item: FolderSyncItem, file: WorkflowFile, without_file: dict[str, str], options: FolderSyncOptions
 ) -> None:
-    """Plan a new workflow, and warn if the file may be meant for one that is registered under a similar id.
+    """Plan a new workflow, and warn if the file may be meant for one whose ID differs only in case.
 
-    `register Order.json` creates the id `order`, and a registration without a name uses the `workflow_id`.
+    `register Order.json` creates the id `order`.
     """
     item.state, item.action = "new", "register"
-    for name in (item.id, str(file.tree.get("workflow_id", ""))):
-        if other := without_file.get(name.lower()):
-            item.detail = (
-                f"if {file.path.name} is meant to be the registered workflow {other}, give it exactly that ID"
-            )
-            if name == item.id or options.prune:
-                fate = "be deleted with all its versions" if options.prune else "stay as it is"
-                item.needs_force.append(f"{item.detail}; otherwise {other} would {fate}")
-            return
+    if other := without_file.get(item.id.lower()):
+        item.detail = (
+            f"if {file.path.name} is meant to be the registered workflow {other}, give it exactly that ID"
+        )
+        fate = "be deleted with all its versions" if options.prune else "stay as it is"
+        item.needs_force.append(f"{item.detail}; otherwise {other} would {fate}")
+
+
+def _id_mismatch(item: FolderSyncItem, file: WorkflowFile) -> list[str]:
+    """Return a problem if the file's `workflow_id` is neither its ID nor that of the registered definition."""
+    declared = declared_id(file.source)
+    if declared in ("", item.id, item.tree.get("workflow_id")):
+        return []
+    text = (
+        f"is {declared[:200]!r}, but the file would be registered as {item.id!r}; "
+        "rename the file, or change or remove workflow_id"
+    )
+    return [file.describe("workflow_id", text)]
 
 
 async def _compare(

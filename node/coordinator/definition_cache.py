@@ -120,6 +120,11 @@ class DefinitionCache:
         self._remember(key, compiled)
         return compiled
 
+    async def compile_in_thread(self, raw: bytes) -> CompiledDefinition:
+        """Compile a stored definition in the compiler's thread, without caching it. Raises like `compiled`."""
+        packages = _pinned_packages(raw, self._packages_now())
+        return await self.offload(self._inline_bytes_max + 1, partial(self._compile, raw, packages))
+
     async def compile_with_placeholders(self, raw: bytes, control: ControlPlan) -> CompiledDefinition:
         """Compile a stored definition whose packages were removed, for reading only. Raises RequestInvalid."""
         return await self.offload(

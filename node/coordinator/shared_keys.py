@@ -1,71 +1,153 @@
-"""Finds registered workflows that may share a concurrency key by accident."""
+"""Finds keys whose `scope` must be stated, because the default could share or separate state by accident."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
-from functools import lru_cache
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Sequence
 
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.payload_validation import problems_max
+from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
-from node.language.messages import ControlPlan
-from node.language.v2.expressions.grammar import compile_expression
-from node.language.v2.expressions.scope import ExpressionError
-from node.tenants import name_of
-from node.values.policy_keys import compute_keys_or_shared
+from node.errors import Problem, RequestInvalid
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.language.messages import Concurrency, ControlPlan
+from node.tenants import key_of, name_of
+from node.values.key_collisions import (
+    CONCURRENCY,
+    SCOPE_MISSING,
+    KeyPattern,
+    KeyUse,
+    collision_message,
+    key_pattern,
+    unscoped_keys_in,
+)
 
-_NAMES_SHOWN: Final = 3
-_PREFIX: Final = re.compile(r"""\s*(?:'([^']*)'|"([^"]*)")\s*\+""")
-_SUFFIX: Final = re.compile(r"""\+\s*(?:'([^']*)'|"([^"]*)")\s*$""")
 
-_Pattern = str | tuple[str, str]
-"""The value of a constant key, or the literal prefix and suffix of any other key."""
+class SharedKeys:
+    """The concurrency keys that a tenant's workflows can share, in their labelled and newest versions."""
+
+    def __init__(self, state: State, tenant: str, may_read: Callable[[str], bool]) -> None:
+        self._tenant = tenant
+        self._may_read = may_read
+        self._users: dict[KeyPattern, set[str]] = {}
+        # The correction is to add `scope`, which needs this level.
+        for name, plan in _active_plans(state, tenant) if state.level >= LEVEL_0_23 else ():
+            for limit in _keyed_limits(plan):
+                if (
+                    limit.scope != "workflow"
+                    and (pattern := key_pattern(limit.key or "", tenant)) is not None
+                ):
+                    self._users.setdefault(pattern, set()).add(name)
+
+    def problems(self, keys: Sequence[KeyUse], own_ids: Collection[str]) -> list[Problem]:
+        """Return a problem for each of these unscoped keys that a workflow outside `own_ids` can also have."""
+        found = []
+        for key in keys:
+            pattern = key_pattern(key.name, self._tenant) if key.kind == CONCURRENCY else None
+            if pattern is not None and (others := self._users.get(pattern, set()).difference(own_ids)):
+                found.append(
+                    Problem(key.path, collision_message(list(filter(self._may_read, others))), SCOPE_MISSING)
+                )
+        return found
 
 
-def shared_key_warnings(
-    state: State, tenant: str, workflow_id: str, plan: ControlPlan, may_read: Callable[[str], bool]
-) -> list[str]:
-    """Return a warning if the plan's keys look like those of other workflows, and neither side has a `scope`."""
-    own = _unscoped_keys(plan, tenant)
-    shared: set[str] = set()
-    others: list[str] = []
-    for row, workflow in state.workflows.items() if own else ():
+def registration_key_problems(
+    state: State, tenant: str, workflow_id: str, keys: Sequence[KeyUse], may_read: Callable[[str], bool]
+) -> list[Problem]:
+    """Return the problems that prevent a new version with these unscoped keys."""
+    has_limits = any(key.kind == CONCURRENCY for key in keys)
+    found = SharedKeys(state, tenant, may_read).problems(keys, [workflow_id]) if has_limits else []
+    return found + list(_newly_separated(state, tenant, workflow_id, keys))
+
+
+def check_new_version(
+    state: State, tenant: str, workflow_id: str, compiled: CompiledDefinition, may_read: Callable[[str], bool]
+) -> None:
+    """Raise RequestInvalid if a key needs a `scope`. A definition that is already a version of the workflow passes."""
+    plan, workflow = compiled.control, state.workflows.get(key_of(tenant, workflow_id))
+    if "" not in plan.key_scopes.values() and all(limit.scope for limit in _keyed_limits(plan)):
+        return
+    if workflow is None or not any(each.has_plan(compiled.plan) for each in workflow.versions):
+        _refuse(
+            registration_key_problems(
+                state, tenant, workflow_id, unscoped_keys_in(compiled.payload), may_read
+            )
+        )
+
+
+def check_inline_start(
+    state: State, tenant: str, draft_of: str, compiled: CompiledDefinition, may_read: Callable[[str], bool]
+) -> None:
+    """Raise RequestInvalid if a registered workflow can have one of an inline workflow's unscoped concurrency keys.
+
+    A definition that is already stored passes, so repeated starts do not scan the registered workflows.
+    """
+    plan = compiled.control
+    if (
+        compiled.plan in state.definitions
+        or plan.is_test_run
+        or all(limit.scope for limit in _keyed_limits(plan))
+    ):
+        return
+    keys = unscoped_keys_in(compiled.payload)
+    _refuse(SharedKeys(state, tenant, may_read).problems(keys, [compiled.workflow_id, draft_of]))
+
+
+def _keyed_limits(plan: ControlPlan) -> list[Concurrency]:
+    limits = [plan.concurrency, *(each.policy.concurrency for each in plan.segments if each.policy)]
+    return [limit for limit in limits if limit and limit.key]
+
+
+def _refuse(problems: list[Problem]) -> None:
+    if problems:
+        text = f"{problems[0].path}: {problems[0].message}"
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems[:problems_max])
+
+
+def _newly_separated(
+    state: State, tenant: str, workflow_id: str, keys: Sequence[KeyUse]
+) -> Iterator[Problem]:
+    """Yield the steps that would lose state which the live version shares, as it was stored below feature level 21."""
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    if workflow is None or state.level < LEVEL_0_24:
+        return
+    live = state.definitions[workflow.current.plan].plan
+    if live.key_owner or live.level == 1:
+        return
+    for key in keys:
+        if key.kind == "cache" and "cache" in live.step_types:
+            yield Problem(
+                key.path,
+                "the live version shares its cache keys with all workflows, which is no longer the default. Add "
+                '"scope": "tenant" to go on using those entries, or "scope": "workflow" for a new cache of its own',
+                SCOPE_MISSING,
+            )
+        elif _has_shared_step(live, key) and any(
+            name != workflow_id and _has_shared_step(plan, key) for name, plan in _active_plans(state, tenant)
+        ):
+            yield Problem(
+                key.path,
+                "the live version shares this limit with a step of the same ID in another workflow, which is no "
+                'longer the default. Add "scope": "tenant" to go on sharing it, or "scope": "workflow" to separate it',
+                SCOPE_MISSING,
+            )
+
+
+def _has_shared_step(plan: ControlPlan, key: KeyUse) -> bool:
+    return plan.level > 1 and any(
+        step == (key.name, key.kind) and plan.key_scopes.get(at, "tenant") == "tenant"
+        for at, step in enumerate(zip(plan.step_ids, plan.step_types, strict=True))
+    )
+
+
+def _workflows(state: State, tenant: str) -> Iterator[tuple[str, StoredWorkflow]]:
+    for row, workflow in state.workflows.items():
         owner, name = name_of(row)
-        if owner != tenant or name == workflow_id:
-            continue
-        common = own.keys() & _unscoped_keys(state.definitions[workflow.current.plan].plan, tenant).keys()
-        if common and may_read(name):
-            shared.update(own[pattern] for pattern in common)
-            others.append(name)
-    if not others:
-        return []
-    return [
-        f"concurrency limits may be shared with other workflows (keys: {_listed(sorted(shared))}; workflows: "
-        f'{_listed(sorted(others))}). Add "scope": "workflow" to separate them, or "scope": "tenant" to share them'
-    ]
+        if owner == tenant:
+            yield name, workflow
 
 
-def _listed(names: list[str]) -> str:
-    more = f" and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else ""
-    return ", ".join(names[:_NAMES_SHOWN]) + more
-
-
-def _unscoped_keys(plan: ControlPlan, tenant: str) -> dict[_Pattern, str]:
-    limits = [plan.concurrency, *(segment.policy.concurrency for segment in plan.segments if segment.policy)]
-    texts = [limit.key for limit in limits if limit and limit.key and limit.scope is None]
-    return {pattern: text for text in texts if (pattern := _pattern_of(text, tenant)) is not None}
-
-
-@lru_cache(maxsize=4096)
-def _pattern_of(text: str, tenant: str) -> _Pattern | None:
-    """Return the pattern of a key expression, or None if it is invalid or specific to one execution."""
-    try:
-        names = compile_expression(text).names
-    except ExpressionError:
-        return None
-    if "execution" in names:
-        return None
-    if names <= {"tenant"}:
-        return compute_keys_or_shared([text], None, tenant, "")[0]
-    prefix, suffix = _PREFIX.match(text), _SUFFIX.search(text)
-    return "".join(prefix.groups("")) if prefix else "", "".join(suffix.groups("")) if suffix else ""
+def _active_plans(state: State, tenant: str) -> Iterator[tuple[str, ControlPlan]]:
+    for name, workflow in _workflows(state, tenant):
+        for number in workflow.labelled_versions() | {workflow.versions[-1].version}:
+            yield name, state.definitions[workflow[number].plan].plan

@@ -37,6 +37,7 @@ from node.language.mocks.provided_results import GIVEN
 from node.language.policies.node_labels import segmentation_effect, with_labels
 from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
+from node.language.v2.key_scopes import key_owner_of, key_scopes_of
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
 from node.language.v2.steps.code import is_code_step
@@ -156,6 +157,7 @@ class Plan:
 
     def control(self) -> ControlPlan:
         """Return the part of the plan that a coordinator needs, without step data."""
+        scopes = key_scopes_of(self.definition)
         return ControlPlan(
             hash=self.hash,
             level=self.level,
@@ -180,6 +182,8 @@ class Plan:
             on_failure=self.definition.limits.on_failure,
             is_test_run=GIVEN in self.definition.step_types,
             code_step=self.code_step,
+            key_scopes={step.index: scopes[step.id] for step in self.steps if step.id in scopes},
+            key_owner=key_owner_of(self.definition, self.hash) if self.level > 1 else "",
         )
 
     def _approver_requirements(self) -> dict[int, ApproverRequirements]:

@@ -674,15 +674,19 @@ class SyncClient(BlockingClient):
         return self._wait(self._calls.delete_workflow(workflow_id))
 
     def validate(
-        self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
+        self,
+        workflow: Mapping[str, Any] | str | bytes,
+        *,
+        cluster: bool = False,
+        workflow_id: str | None = None,
     ) -> Mapping[str, Any]:
         """Validate a workflow definition.
 
         The result is `{"valid", "error", "problems": [{"path", "message", "code"}],
         "steps_total"}`. With `cluster`, `runs` says whether this cluster can run the workflow now, and `obstacles` says
-        why not.
+        why not. With `workflow_id`, the problems include keys that need a `scope` to be registered under that ID.
         """
-        return self._wait(self._calls.validate(workflow, cluster=cluster))
+        return self._wait(self._calls.validate(workflow, cluster=cluster, workflow_id=workflow_id))
 
     def import_workflow(
         self, content: bytes, *, name: str = "", engine: str | None = None

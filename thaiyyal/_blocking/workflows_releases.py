@@ -6,19 +6,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Never
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.executions.starts import Payload
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 from thaiyyal.api.workflows.releases import (
     ReleaseCalls,
+    VersionProblems,
     VersionUsage,
     WorkflowLabels,
 )
 from thaiyyal.models import Compatibility
 
 
-@with_old_names("ReleaseCalls")
 class SyncReleases(BlockingCalls):
     """The blocking version of `ReleaseCalls`. Callbacks run in the thread of the client."""
 
@@ -136,6 +135,10 @@ class SyncReleases(BlockingCalls):
     def usage(self, workflow_id: str) -> VersionUsage:
         """Return the versions and the node labels that live executions still need."""
         return self._wait(self._calls.usage(workflow_id))
+
+    def problems(self) -> VersionProblems:
+        """Return the stored versions that still run, but would be refused as new definitions."""
+        return self._wait(self._calls.problems())
 
     def compatibility(
         self,

@@ -805,15 +805,20 @@ class Client:
         await self._connection.call("DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}")
 
     async def validate(
-        self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
+        self,
+        workflow: Mapping[str, Any] | str | bytes,
+        *,
+        cluster: bool = False,
+        workflow_id: str | None = None,
     ) -> Mapping[str, Any]:
         """Validate a workflow definition.
 
         The result is `{"valid", "error", "problems": [{"path", "message", "code"}],
         "steps_total"}`. With `cluster`, `runs` says whether this cluster can run the workflow now, and `obstacles` says
-        why not.
+        why not. With `workflow_id`, the problems include keys that need a `scope` to be registered under that ID.
         """
         body = {"workflow": parse_payload(workflow), **({"cluster": True} if cluster else {})}
+        body |= {"id": workflow_id} if workflow_id else {}
         response = await self._connection.call("POST", "/v1/workflows:validate", body=body)
         return _as_mapping(response)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 from contextlib import suppress
@@ -17,7 +16,7 @@ from cli.access.signing_keys import read_key_or_signature
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
-from cli.common.files import file_bytes_max, read_bytes, read_workflow_file
+from cli.common.files import GENERIC_NAME, file_bytes_max, read_bytes, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option, with_node_labels
 from cli.common.options import (
@@ -44,13 +43,15 @@ from cli.ui.output import (
 )
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
-from cli.workflows.definition_files import code_of
-from cli.workflows.diff_and_merge import diff_command, merge_command
+from cli.workflows.definition_files import code_of, normalized_tree, payload_tree
+from cli.workflows.diff_and_merge import diff_command, merge_command, with_resolved_packages
 from cli.workflows.findings import SourceFile
+from cli.workflows.folder_files import declared_id
 from cli.workflows.folder_sync import export_command
 from cli.workflows.migrations import migrate_command, migrations_command
 from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
 from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, read_source
+from node.language.versions.difference import diff_definitions
 from thaiyyal.api.access.signing import reject_private_key, signature_text
 from thaiyyal.api.privacy.classification import DataFlow
 from thaiyyal.api.workflows.releases import VersionUsage
@@ -71,8 +72,8 @@ command.add_command(migrations_command)
 @click.option(
     "--id",
     "workflow_id",
-    help="The workflow's ID. By default it is derived from --name, or else from the file name. The workflow_id in the "
-    "file is used only for a signed file, or for standard input without --name.",
+    help="The workflow's ID. By default it is derived from --name, or else from the file name, and must match the "
+    "workflow_id in the file, if there is one.",
 )
 @click.option("--name", default="", help="A display name for the workflow.")
 @click.option("--description", default="", help="A description of the workflow.")
@@ -125,6 +126,9 @@ def register_command(
         name = _name_of(file)
 
     async def work(client: Client) -> Workflow:
+        is_generic = workflow_id is None and name.lower() == GENERIC_NAME and not declared_id(origin.source)
+        if is_generic and isinstance(content, str):
+            await _refuse_generic_name(client, file, content)
         register = partial(
             client.register_workflow,
             content,
@@ -147,6 +151,8 @@ def register_command(
     except ApiError as refusal:
         if refusal.code == "missing_field":  # No id can be derived from the name.
             refusal.what_to_do = "Add --id ID"
+        if any(each.get("code") == "id_mismatch" for each in refusal.problems):
+            refusal.what_to_do = f"Add --id {shlex.quote(declared_id(origin.source))} to use the file's ID"
         if signatures and file.lower().endswith(".json") and "the signed file: line " in refusal.detail:
             # Gives a JSON error. The node does not know the format and may report a YAML one.
             read_workflow_file(file)
@@ -158,8 +164,6 @@ def register_command(
         else:
             origin.locate_refusal(refusal)
         raise
-    if workflow_id is None and name and isinstance(content, str):
-        _warn_of_ignored_id(content, workflow.id)
     origin.print_warnings(workflow.warnings)
     if as_json:
         print_json(_workflow_object(workflow))
@@ -181,18 +185,17 @@ def register_command(
     note(_next_step_hint(workflow, is_staged=hold))
 
 
-def _warn_of_ignored_id(content: str, registered_id: str) -> None:
-    """Warn if the `workflow_id` in the file is not the ID that the workflow got from its name."""
-    declared = None
-    with suppress(ValueError, RecursionError, AttributeError):  # The node accepts JSON that Python may not.
-        declared = json.loads(content).get("workflow_id")
-    if isinstance(declared, str) and declared and declared != registered_id:
-        note(
-            one_line(
-                f"warning: the workflow was registered as {registered_id}, but the file's workflow_id is {declared}. "
-                f"Add --id {shlex.quote(declared)} to use the file's ID, or --id {registered_id} to hide this warning."
+async def _refuse_generic_name(client: Client, file: str, content: str) -> None:
+    """End the command if a file named `workflow.json` would replace a workflow that may come from another folder."""
+    with suppress(ApiError):  # The workflow is new, or the caller may not read it.
+        live = await client.get_workflow(GENERIC_NAME)
+        tree = await with_resolved_packages(client, normalized_tree(file, content))
+        if diff_definitions(payload_tree(live.payload), tree):
+            raise exits.Stop(
+                f"{file} has no workflow_id, so it would replace the registered workflow {GENERIC_NAME!r}. Add "
+                f"--id {GENERIC_NAME} to replace it, or another ID for a workflow of its own",
+                exits.NOT_OK,
             )
-        )
 
 
 async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:

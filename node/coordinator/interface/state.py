@@ -50,4 +50,5 @@ from node.coordinator.state.executions.scopes import (
 from node.coordinator.state.executions.sleep import SleepGroup
 from node.coordinator.state.executions.sleeping_rows import SleepingEntry
 from node.coordinator.state.executions.trigger_origin import UNLIMITED
+from node.coordinator.state.flow_control.keyed_state import owned_key, shared_key
 from node.coordinator.state.state import State, StoredDefinition, decode_control, index_all_slots

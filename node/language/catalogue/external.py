@@ -17,7 +17,12 @@ from node.language.catalogue.entry import (
 _ONLY_WAITS: Final = "Nothing. It only waits, and does not occupy a worker while it does."
 _HOLDS_OTHERS: Final = "It can delay other executions that use the same key."
 _LIMIT_KEY: Final = FieldDoc(
-    "Steps with the same key share the limit. By default, steps with the same ID share it."
+    "Steps with the same key share the limit. By default, the step has a limit of its own."
+)
+_LIMIT_SCOPE: Final = FieldDoc(
+    "Whether the limit belongs to this workflow or to the whole tenant. Defaults to `tenant` with a `key`, and to "
+    "`workflow` without one.",
+    rare=True,
 )
 _TIMEOUT: Final = FieldDoc(
     "How long to wait before continuing at the `timeout` port. By default, there is no limit.", example="3d"
@@ -313,6 +318,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
             "max_requests": FieldDoc("The maximum number of requests in one window."),
             "per_duration": FieldDoc("The length of the time window.", example="1m"),
             "key": _LIMIT_KEY,
+            "scope": _LIMIT_SCOPE,
             "strategy": FieldDoc(
                 "The rate limiting algorithm. Only `fixed_window` is supported.",
                 "fixed_window",
@@ -334,6 +340,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
                 "The number of requests per second. 0.5 means one every two seconds."
             ),
             "key": _LIMIT_KEY,
+            "scope": _LIMIT_SCOPE,
         },
         outside=_HOLDS_OTHERS,
         level1=Version1Overrides(
@@ -343,7 +350,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
 }
 
 CACHE: Final = StepTypeDoc(
-    "Stores or retrieves a value in a cache that all executions share. Values expire after a set time.",
+    "Stores or retrieves a value in a cache that the workflow's executions share. Values expire after a set time.",
     "remember, store, key value, memoize, lookup, ttl",
     StepExample(
         {"cache_op": "set", "cache_key": "rate", "ttl": "10m"}, (36.5,), has={"key": "rate", "value": 36.5}
@@ -355,6 +362,9 @@ CACHE: Final = StepTypeDoc(
         ),
         "cache_key": FieldDoc("The key of the cached value.", example="rate"),
         "ttl": FieldDoc("How long a value stored by `set` stays in the cache.", "5m"),
+        "scope": FieldDoc(
+            "Whether the key belongs to this workflow or to the whole tenant.", "workflow", rare=True
+        ),
     },
     begins={"cache_op": "get", "cache_key": "key"},
     outside="Its changes to the cache are visible to other executions.",

@@ -83,8 +83,8 @@ POLICY: Final[Mapping[str, FieldDoc]] = {
     "concurrency.max": FieldDoc("The maximum number that may run at once."),
     "concurrency.on_full": _ON_FULL,
     "concurrency.scope": FieldDoc(
-        "Whether the key belongs to this workflow or to the whole tenant. By default, workflows share the limit but "
-        "do not cancel each other's executions.",
+        "Whether the key belongs to this workflow or to the whole tenant. Required if another workflow can have the "
+        "same key.",
         rare=True,
     ),
     "rate": FieldDoc("Limits how often attempts start. Requires language version 2.", rare=True),

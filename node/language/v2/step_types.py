@@ -120,6 +120,7 @@ _CONDITION = F("condition", "expression", True)
 _FIELD = F("field", "text")
 _KEY = F("key", "expression")
 _TIMEOUT = F("timeout", "duration")
+_KEY_SCOPE: Final = F("scope", "text", choices=("workflow", "tenant"), fixed=True)
 _SQL = F(
     "sql",
     "text",
@@ -280,6 +281,7 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
                 F("cache_op", "text", True, choices=("get", "set", "delete")),
                 F("cache_key", "text", True),
                 F("ttl", "duration"),
+                _KEY_SCOPE,
             )
         ),
         "rate_limiter": StepShape(
@@ -287,11 +289,16 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
                 F("max_requests", "integer", True, least=1, most=1_000_000),
                 F("per_duration", "duration", True, least=0.001, most=seconds_max),
                 F("key", "text"),
+                _KEY_SCOPE,
                 F("strategy", "text", choices=("fixed_window",)),
             )
         ),
         "throttle": StepShape(
-            (F("requests_per_second", "number", True, least=1e-5, most=1_000_000), F("key", "text"))
+            (
+                F("requests_per_second", "number", True, least=1e-5, most=1_000_000),
+                F("key", "text"),
+                _KEY_SCOPE,
+            )
         ),
         # values
         "set": StepShape((F("values", "object", True),)),

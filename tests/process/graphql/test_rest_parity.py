@@ -209,6 +209,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ("tryMigration", {"id": "waits", "from": 2, "to": 1}),
         ("validateWorkflow", {"workflow": {"language": 2, "nodes": [{"id": "a", "type": "none"}]}}),
         ("value", {"key": "k/a"}),
+        ("versionProblems", {}),
         ("whatIf", {"id": "hopeless", "workers": 2, "rate": 1.5, "suggestion": 3}),
         ("workflow", {"id": "greets"}),
         ("workflowData", {"id": "marked"}),

@@ -174,10 +174,10 @@ def test_a_large_upload_is_encrypted_and_a_classified_payload_cannot_be_reused_a
 def test_a_cached_value_is_found_only_for_the_same_person(admin, support):
     keeps = (
         step("a", "expression", expression="inputs.iban"),
-        step("b", "cache", cache_op="set", cache_key="k"),
+        step("b", "cache", cache_op="set", cache_key="k", scope="tenant"),
     )
     admin.run(flow(*keeps, edges="a>b", **CLASSIFICATION), OF_ANN)
-    looks = step("a", "cache", cache_op="get", cache_key="k")
+    looks = step("a", "cache", cache_op="get", cache_key="k", scope="tenant")
     found = admin.run(flow(looks, subject="inputs.email"), {"email": ANN.upper()})
     assert found["final_output"]["value"] == IBAN
     assert support.ended(found)["final_output"] == "[payment]"
@@ -188,7 +188,7 @@ def test_a_cached_value_is_found_only_for_the_same_person(admin, support):
 def test_the_list_of_a_batch_is_not_shared_before_its_data_subjects_are_known(admin):
     batch = flow(
         step("a", "expression", expression="inputs.all"),
-        step("b", "cache", cache_op="set", cache_key="list"),
+        step("b", "cache", cache_op="set", cache_key="list", scope="tenant"),
         step("c", "approval", title="go?"),
         step("d", "for_each", items="{{ inputs.all }}", subject="item"),
         step("e", "expression", expression="item"),
@@ -197,7 +197,7 @@ def test_the_list_of_a_batch_is_not_shared_before_its_data_subjects_are_known(ad
     )
     path = f"/v1/executions/{admin.start(batch, {'all': [ANN, BOB]})['id']}"
     admin.soon(f"{path}/questions/c", "title")
-    looks = flow(step("a", "cache", cache_op="get", cache_key="list"), **CLASSIFICATION)
+    looks = flow(step("a", "cache", cache_op="get", cache_key="list", scope="tenant"), **CLASSIFICATION)
     assert not admin.run(looks, OF_ANN)["final_output"]["found"]
     admin.post(f"{path}/terminate")
 
@@ -242,7 +242,7 @@ def run_with_every_value_kind(admin, who):
         step("each", "for_each", items="{{ [inputs.email, inputs.big] }}"),
         step("body", "expression", expression='item + "!"'),
         step("note", "variable", var_op="set", var_name="kept"),
-        step("keep", "cache", cache_op="set", cache_key="{{ inputs.email }}"),
+        step("keep", "cache", cache_op="set", cache_key="{{ inputs.email }}", scope="tenant"),
         step("child", "sub_workflow", workflow_id="echo", inputs=given),
         step("talk", "log", message="{{ inputs.email }}", fields={"f": "{{ inputs.email }}"}),
         step("below", "writes_below", text="{{ upper(inputs.email) }}"),
@@ -330,7 +330,9 @@ def test_every_kind_of_value_is_masked_and_cannot_be_decrypted_after_erasure(clu
     assert admin.ended(other)["node_results"] == UNMASKED
     with pytest.raises(Refused, check=transcribed()):
         admin.post(f"/v1/executions/{executions[1]['id']}/retry")
-    looks = flow(step("a", "cache", cache_op="get", cache_key="{{ inputs.email }}"), **CLASSIFICATION)
+    looks = flow(
+        step("a", "cache", cache_op="get", cache_key="{{ inputs.email }}", scope="tenant"), **CLASSIFICATION
+    )
     assert files_with(cluster.directory, secrets) == []
     assert files_with(cluster.directory, secrets_of(cluster.leader(), [other])), "the search works"
     assert not IS_SOAK or found_in_files(cluster.directory, who) == [], "nor in a disguise"

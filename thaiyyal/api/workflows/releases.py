@@ -159,6 +159,25 @@ class VersionUsage:
 
 
 @with_old_names("ReleaseCalls")
+@dataclass(frozen=True, slots=True)
+class VersionProblem:
+    """A stored version and the first problem in its definition."""
+
+    workflow_id: str
+    version: int
+    path: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class VersionProblems:
+    """The first 100 of `total` problems. `unchecked` counts the versions that need another call."""
+
+    versions: Sequence[VersionProblem]
+    total: int
+    unchecked: int
+
+
 class ReleaseCalls:
     """The methods of `client.releases`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -254,6 +273,10 @@ class ReleaseCalls:
         """Return the versions and the node labels that live executions still need."""
         response = await self._connection.call("GET", _path(workflow_id, "use"))
         return decode(VersionUsage, response)
+
+    async def problems(self) -> VersionProblems:
+        """Return the stored versions that still run, but would be refused as new definitions."""
+        return decode(VersionProblems, await self._connection.call("GET", "/v1/workflows:problems"))
 
     async def compatibility(
         self,

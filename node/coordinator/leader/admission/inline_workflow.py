@@ -10,11 +10,13 @@ from msgspec.structs import replace
 
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission
+from node.caller import acting_as
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, DRAFT_VERSION, INLINE_SUFFIX, StartRequest
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
+from node.coordinator.shared_keys import check_inline_start
 from node.tenants import key_of
 
 
@@ -42,6 +44,15 @@ class InlineWorkflows:
             return own, None
         version = self._version_of(tenant, own, compiled.plan)
         return (own + INLINE_SUFFIX, None) if version is None else (own, version)
+
+    def check_keys(self, request: StartRequest, compiled: CompiledDefinition) -> None:
+        """Raise RequestInvalid if a concurrency key needs a `scope`, because a registered workflow can have it too."""
+
+        def may_read(workflow_id: str) -> bool:
+            with acting_as(request.by):
+                return request.by is not None and self._authorizer.may_read_workflow(workflow_id)
+
+        check_inline_start(self._replica.state, request.tenant, request.draft_of, compiled, may_read)
 
     def _registered_identity(
         self, request: StartRequest, compiled: CompiledDefinition

@@ -421,6 +421,10 @@ class Authorizer:
         """Return whether the resource is visible to the current caller at all."""
         return self.may(Permission.READ, thing) or self.may(Permission.WORKFLOWS, thing)
 
+    def may_read_workflow(self, workflow_id: str) -> bool:
+        """Return whether the workflow is visible to the current caller at all."""
+        return self.may_read(workflow_of(workflow_id))
+
 
 def _is_login(who: str) -> bool:
     """Return whether the name has a login prefix, as in `jwt:ann`."""

@@ -15,7 +15,7 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
-from node.feature_levels import CONNECTIONS_LEVEL
+from node.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_24
 from node.language.messages import ControlPlan
 from node.language.packages.pins import missing_package_message
 
@@ -53,11 +53,13 @@ class DefinitionStore:
         if is_stored and (marks is None or state.definitions[compiled.plan].plan.marks):
             return None
         compiled = fit_to_target_nodes(state, self._scheduler.workers, compiled)
-        control = compiled.control_bytes
+        if state.level >= LEVEL_0_24:
+            return c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
+        control = replace(compiled.control, key_scopes={}, key_owner="")
         if state.level < CONNECTIONS_LEVEL:
-            segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
-            control = encode(replace(compiled.control, segments=segments, connections=(), marks=marks))
-        return c.PutDefinition(compiled.plan, compiled.payload, control)
+            segments = tuple(replace(each, repeatable=False) for each in control.segments)
+            control = replace(control, segments=segments, connections=(), marks=marks)
+        return c.PutDefinition(compiled.plan, compiled.payload, encode(control))
 
     async def command_to_restore(self, x: Execution, plan: ControlPlan) -> c.PutDefinition | None:
         """Return the definition that a retry or fork must propose first, or None if the state has it.

@@ -11,7 +11,7 @@ from node.coordinator.definition_cache import CompiledDefinition, DefinitionCach
 from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
-from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
+from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.versions.callers import (
     CallerFinder,
@@ -28,7 +28,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.settings import Settings
-from node.coordinator.shared_keys import shared_key_warnings
+from node.coordinator.shared_keys import check_new_version
 from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.coordinator.state.resources.workflows import (
     MoveAuthor,
@@ -43,7 +43,6 @@ from node.errors import Conflict, NotFound, ThaiyyalError
 from node.feature_levels import (
     DRAFTS_LEVEL,
     LABELS_LEVEL,
-    LEVEL_0_23,
     PACKAGES_LEVEL,
     SIGNED_WORKFLOWS_LEVEL,
 )
@@ -109,6 +108,8 @@ class WorkflowRegistry:
         compiled = await self._definition_cache.compiled(payload)
         if options.refuses_mistakes:
             check_no_mistakes(self._replica.state, own_tenant(), compiled)
+            may_read = self._authorizer.may_read_workflow
+            check_new_version(self._replica.state, own_tenant(), workflow_id, compiled, may_read)
         check_feature_levels(self._replica.state, compiled)
         if (
             self._replica.state.level >= PACKAGES_LEVEL
@@ -163,14 +164,6 @@ class WorkflowRegistry:
             text
             for _, _, text in find_oversized_steps(stored.plan if stored else compiled.control, capacities)
         ]
-        if self._replica.state.level >= LEVEL_0_23:  # the advice is to add `scope`, which needs this level
-            warnings += shared_key_warnings(
-                self._replica.state,
-                own_tenant(),
-                workflow_id,
-                compiled.control,
-                lambda id: self._authorizer.may_read(workflow_of(id)),
-            )
         warnings += [f"{each.path}: {each.message}" for each in compiled.warnings]
         return replace(view, compatibility=found, warnings=tuple(warnings))
 

@@ -37,11 +37,11 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Scop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
-from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
+from node.coordinator.state.flow_control.keyed_state import Key, KeyedLimitExceeded, owned_key, shared_key
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.durations import format_duration
-from node.language.messages import StepError, Wait
+from node.language.messages import ControlPlan, StepError, Wait
 from node.language.v2.steps.tags import SET_TAGS, tags_max, why_tags_invalid
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
@@ -140,7 +140,7 @@ def _keyed_response(
     t: Transition, x: Execution, scope: Scope, attempt: Attempt, wait: Wait
 ) -> bytes | float | WaitRefusal | None:
     keyed, limits = t.state.keyed, t.state.limits.keyed
-    key = (x.tenant, wait.name or "")
+    key = _stored_key(x, t.state.definitions[x.plan].plan, wait)
     try:
         if wait.kind == "rate":
             count, window_s = _rate_of(wait)
@@ -156,6 +156,15 @@ def _keyed_response(
         return "limit_exceeded", str(error), True
     except (codec.CodecError, ValueError) as error:
         return "result_invalid", f"{wait.kind}: {error}", False
+
+
+def _stored_key(x: Execution, plan: ControlPlan, wait: Wait) -> Key:
+    name = wait.name or ""
+    if not plan.key_owner:  # The definition was stored below feature level 21, where all keys were shared.
+        return x.tenant, name
+    if plan.key_scopes.get(wait.step, "tenant") == "tenant":
+        return shared_key(x.tenant, name)
+    return owned_key(x.tenant, x.workflow_id or plan.key_owner, name)
 
 
 def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:

@@ -35,6 +35,7 @@ class SlotRule(NamedTuple):
     on_full: str
     scope: str | None = None
     item_key: str = ""  # the key expression if it reads `item`; `key` is then -1
+    owner: str = ""  # the owner of the step's own key in an execution without a workflow ID
 
 
 class RateRule(NamedTuple):
@@ -45,6 +46,7 @@ class RateRule(NamedTuple):
     burst: int
     window_s: float
     item_key: str = ""
+    owner: str = ""
 
 
 class ShareRule(NamedTuple):
@@ -271,6 +273,7 @@ class Program:
                 p.rate.burst,
                 p.rate.burst / p.rate.per_second,
                 _item_key(p.rate.key),
+                plan.key_owner,
             )
             if p and p.rate
             else None
@@ -370,7 +373,13 @@ class Program:
 
     def _slot_rule(self, limit: Concurrency, name: str) -> SlotRule:
         return SlotRule(
-            self._key(limit.key), name, limit.max, limit.on_full, limit.scope, _item_key(limit.key)
+            self._key(limit.key),
+            name,
+            limit.max,
+            limit.on_full,
+            limit.scope,
+            _item_key(limit.key),
+            self.plan.key_owner,
         )
 
     def _key(self, text: str | None) -> int:

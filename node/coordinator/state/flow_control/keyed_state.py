@@ -9,6 +9,7 @@ step.
 
 from __future__ import annotations
 
+import hashlib
 import heapq
 from bisect import bisect_left, bisect_right
 from typing import Final
@@ -23,6 +24,24 @@ EXPIRED_PER_BATCH_MAX: Final = 256
 """The maximum number of expired entries that one batch removes. Later batches remove the rest."""
 CACHE_ENTRY_BYTES: Final = 100
 """The overhead that is counted for each entry, so that the size limit also covers many tiny entries."""
+_OWNER_MARK: Final = "\x1f"
+_OWNER_CHARS: Final = 24
+
+
+def owned_key(tenant: str, owner: str, name: str) -> Key:
+    """Return the stored form of a key that belongs to one workflow."""
+    digest = hashlib.sha256(owner.encode(errors="replace")).hexdigest()[:_OWNER_CHARS]
+    return tenant, f"{_OWNER_MARK}{digest}{name}"
+
+
+def shared_key(tenant: str, name: str) -> Key:
+    """Return the stored form of a key that a tenant's workflows share. It never equals an `owned_key`."""
+    return owned_key(tenant, "", name) if name.startswith(_OWNER_MARK) else (tenant, name)
+
+
+def _name_of(key: Key) -> str:
+    """Return a key as the step wrote it."""
+    return key[1][1 + _OWNER_CHARS :] if key[1].startswith(_OWNER_MARK) else key[1]
 
 
 class KeyedLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -105,7 +124,7 @@ class KeyedState:
         _check_key(key, limits)
         if len(value) > limits.cache_value_bytes_max:
             most = limits.cache_value_bytes_max
-            text = f"the value for cache key {key[1]!r} has {len(value)} bytes of at most {most}"
+            text = f"the value for cache key {_name_of(key)!r} has {len(value)} bytes of at most {most}"
             raise KeyedLimitExceeded("cache_value_bytes_max", text)
         earlier = self.cache.get(key)
         count = self.cache_counts.get(tenant, 0) + (earlier is None)
@@ -176,7 +195,7 @@ class KeyedState:
         slots = rate.slots
         if len(slots) >= limits.rate_ahead_max and slots[-limits.rate_ahead_max] > now:
             raise KeyedLimitExceeded(
-                "rate_ahead_max", f"{limits.rate_ahead_max} wait for rate limiter {key[1]!r}"
+                "rate_ahead_max", f"{limits.rate_ahead_max} wait for rate limiter {_name_of(key)!r}"
             )
         slot = now
         if slots:
@@ -277,8 +296,8 @@ def _size(key: Key, value: bytes) -> int:
 
 
 def _check_key(key: Key, limits: KeyedLimits) -> None:
-    if len(key[1]) > limits.key_chars_max:
-        raise KeyedLimitExceeded("key_chars_max", f"the key {key[1][:40]!r}… has {len(key[1])} characters")
+    if len(name := _name_of(key)) > limits.key_chars_max:
+        raise KeyedLimitExceeded("key_chars_max", f"the key {name[:40]!r}… has {len(name)} characters")
 
 
 CACHE: Final = Table(

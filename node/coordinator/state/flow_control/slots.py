@@ -126,7 +126,7 @@ def slot_key(x: Execution, scope: Scope, rule: SlotRule | RateRule) -> SlotKey:
     """Return the key under which a step of this execution is limited."""
     key = key_value(x, scope, rule)
     if key is None:
-        return (x.tenant, f"{x.workflow_id}/{rule.name}")
+        return (x.tenant, f"{x.workflow_id or rule.owner}/{rule.name}")
     return (x.tenant, _scoped(key, rule, x.workflow_id, x.plan))
 
 

@@ -185,7 +185,7 @@ def _build_finding(
         ),
         costs=(
             f"a cache miss takes about {format_number(_DISPATCHES_PER_MISS * stats['hand_out_s'])} s longer",
-            f"uses up to {cache_size} of the tenant's cache, which all of its workflows can read and write",
+            f"uses up to {cache_size} of the tenant's cache",
         ),
     )
 

@@ -20,6 +20,8 @@ from node.coordinator.interface.state import (
     StoredDefinition,
     decode_control,
     decode_execution,
+    owned_key,
+    shared_key,
     values_of,
 )
 from node.coordinator.interface.tables import (
@@ -148,10 +150,12 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
             raise Refusal("conflict", f"a payload of execution {x.id} is no longer stored")
         self._put_rows(key_rows_of(state), id)
         self._move_payloads(context, x)
+        owner = x.workflow_id or definition.plan.key_owner
         for name in self.cached:
-            found = state.keyed.cache.get((x.tenant, name))
-            if found is not None and key_scope_of(found.value) is None:
-                state.keyed.delete((x.tenant, name), context.now)
+            for key in ((x.tenant, name), shared_key(x.tenant, name), owned_key(x.tenant, owner, name)):
+                found = state.keyed.cache.get(key)
+                if found is not None and key_scope_of(found.value) is None:
+                    state.keyed.delete(key, context.now)
         recording = x.recording  # the recording has the plaintext values
         x.recording = x.moves = x.told = x.rules = 0
         context.fx.rewritten += (FinishedExecution(x, definition, context.now, recording),)

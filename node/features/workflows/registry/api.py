@@ -48,7 +48,7 @@ from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
 from node.coordinator.interface.commands import stale_version_message
 from node.coordinator.interface.views import RegistrationOptions, WorkflowView
-from node.errors import AgreementNeeded, Conflict, NotFound, Problem
+from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid
 from node.feature_levels import LABELS_LEVEL
 from node.features.workflows.registry.queries import (
     GetVersionUpTo,
@@ -79,7 +79,7 @@ _EXACT_NUMBER_ENCODER: Final = msgspec_json.Encoder(decimal_format="number")
 
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A workflow to register. Without `id`, the ID is derived from `name`.
+    """A workflow to register. Without `id`, the ID is derived from `name`, and must match any `workflow_id`.
 
     With `if_version`, the request gets 409 unless that version is live, or is the newest and is staged or rolled back.
     0 allows only a new workflow. `if_hash` is the same check by `hash`.
@@ -131,7 +131,9 @@ async def register(call: Call, body: RegisterBody) -> Response[WorkflowResponse]
     assert body.id is not None, "both have found it"
     if body.hold or body.from_file:
         check_labels_supported(call)
-    options = RegistrationOptions(body.hold, body.reason, body.from_file, body.check_callers)
+    options = RegistrationOptions(
+        body.hold, body.reason, body.from_file, body.check_callers, refuses_mistakes=True
+    )
     workflow_id, arguments = (
         body.id,
         (
@@ -180,9 +182,19 @@ def _resolve_unsigned(fields: RegisterBody) -> RegisterBody:
         raise _missing("workflow", "is required")
     if fields.signers:
         raise invalid_value("signers", "can only be used with `file` and `signatures`, which verify them")
-    workflow_id = fields.id or _id_from(fields.name) or _id_from(_payload_id(bytes(fields.workflow)))
+    if fields.id:
+        return fields
+    declared = _payload_id(bytes(fields.workflow))
+    workflow_id = _id_from(fields.name) or _id_from(declared)
     if not workflow_id:
         raise _missing("id", "provide `id` or `name`, which identifies the workflow later")
+    if declared and "-".join(declared.lower().split()) != workflow_id:
+        text = (
+            f"is {declared[:200]!r}, but the workflow would be registered as {workflow_id!r}; "
+            "make them agree, or give the ID explicitly"
+        )
+        problems = [Problem("workflow_id", text, "id_mismatch")]
+        raise RequestInvalid(f"workflow_id {text}", code="workflow_invalid", problems=problems)
     return replace(fields, id=workflow_id)
 
 

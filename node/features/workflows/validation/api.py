@@ -10,17 +10,22 @@ from typing import Annotated, Final, Self
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from node.api.call import Call
-from node.api.requests.bodies import WorkflowObject
+from node.api.requests.bodies import WorkflowId, WorkflowObject
+from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.coordinator.interface.definitions import CheckReport
 from node.errors import Problem
+from node.feature_levels import LEVEL_0_24
 from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight
+from node.features.workflows.validation.queries import FindKeyProblems, ListVersionProblems
+from node.features.workflows.validation.stored_versions import VersionProblems
 from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
 from node.language.loading.source import SourceInvalid, decode_text, read_source, require_language
 from node.language.packages.pins import versions_of
+from node.values.key_collisions import SCOPE_MISSING, unscoped_keys_in
 
 TAG: Final = "workflows"
 
@@ -29,10 +34,14 @@ _YAML_TYPES: Final = frozenset(("application/yaml", "application/x-yaml", "text/
 
 
 class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The definition to validate. With `cluster`, it is also checked against the current cluster."""
+    """The definition to validate. With `cluster`, it is also checked against the current cluster.
+
+    With `id`, the problems include the keys that need a `scope` before it can be registered under that ID.
+    """
 
     workflow: WorkflowObject
     cluster: bool = False
+    id: WorkflowId | None = None
 
 
 class ReportedFinding(Struct):
@@ -114,8 +123,31 @@ async def validate(call: Call) -> ValidationReport:
         return await asyncio.to_thread(_validate_yaml, await call.any_body(), check)
     fields = await call.read(ValidateBody)
     if fields.cluster:
-        return _preflight_report(await run_preflight(call, bytes(fields.workflow)))
-    return _report(await asyncio.to_thread(check, bytes(fields.workflow)))
+        report = _preflight_report(await run_preflight(call, bytes(fields.workflow)))
+    else:
+        report = _report(await asyncio.to_thread(check, bytes(fields.workflow)))
+    if fields.id and call.node.level() >= LEVEL_0_24:  # An older leader does not know the query.
+        keys = await asyncio.to_thread(unscoped_keys_in, bytes(fields.workflow))
+        if found := await call.call_leader(FindKeyProblems(fields.id, keys)):
+            report.problems += _problems(Problem(path, text, SCOPE_MISSING) for path, text in found)
+            report.valid, report.error = False, report.error or ": ".join(found[0])
+            report.runs = report.runs and False
+    return report
+
+
+@Route(
+    "GET /v1/workflows:problems",
+    "listVersionProblems",
+    Permission.WORKFLOWS,
+    problems=(409, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def list_version_problems(call: Call) -> VersionProblems:
+    """List the stored versions that still run, but would be refused as new definitions.
+
+    It checks the versions that have a label or live executions, and the newest version of each workflow.
+    """
+    return await call.call_leader(ListVersionProblems())
 
 
 def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> ValidationReport:

@@ -1,4 +1,4 @@
-"""The leader query for the cluster state that decides whether a workflow could run now."""
+"""The leader queries for the cluster state that decides whether a workflow could be registered or run now."""
 
 from __future__ import annotations
 
@@ -8,10 +8,16 @@ import msgspec
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.definitions import MemberResources, member_resources_of
+from node.coordinator.interface.definitions import (
+    MemberResources,
+    member_resources_of,
+    registration_key_problems,
+)
 from node.coordinator.interface.resources import links_in, types_in
+from node.features.workflows.validation.stored_versions import StoredVersionChecker, VersionProblems
 from node.identity.master_keys import ID_BYTES
 from node.tenants import own_tenant
+from node.values.key_collisions import KeyUse
 from node.worker.capabilities import WorkerCapabilities
 
 if TYPE_CHECKING:
@@ -98,3 +104,29 @@ class GetClusterReadiness(Query[ClusterReadiness], frozen=True):
             connections=types_in(vault_rows),
             rooms=member_resources_of(members.values()),
         )
+
+
+class FindKeyProblems(Query[list[tuple[str, str]]], frozen=True):
+    """Returns the path and message for each unscoped key that would prevent a new version of a workflow."""
+
+    method = "engine.key_problems"
+    allowed_callers = "any node"
+    workflow_id: str
+    keys: tuple[KeyUse, ...]
+
+    async def execute(self, leader: Coordinator) -> list[tuple[str, str]]:
+        may_read = leader.authorizer.may_read_workflow
+        if not may_read(self.workflow_id):  # The problems would reveal its keys.
+            return []
+        found = registration_key_problems(leader.state, own_tenant(), self.workflow_id, self.keys, may_read)
+        return [(each.path, each.message) for each in found]
+
+
+class ListVersionProblems(Query[VersionProblems], frozen=True):
+    """Returns the problems of the stored versions that the caller may read."""
+
+    method = "engine.version_problems"
+    allowed_callers = "any node"
+
+    async def execute(self, leader: Coordinator) -> VersionProblems:
+        return await leader.singleton(StoredVersionChecker).check(own_tenant())

@@ -544,12 +544,14 @@ def cache(op: str, key: str, **data: Any) -> Node:
 
 def test_the_cache_is_shared_by_executions(client: SyncClient) -> None:
     give = step("value", "set", values={"n": "{{ inputs.n }}"})
-    put = workflow(give, cache("set", "shared", ttl="1h"), edges="value > cache")
+    put = workflow(give, cache("set", "shared", ttl="1h", scope="tenant"), edges="value > cache")
     assert finished(client, put, inputs={"n": 5}).error is None
-    got = finished(client, workflow(cache("get", "shared"))).final_output
+    got = finished(client, workflow(cache("get", "shared", scope="tenant"))).final_output
     assert (got["found"], got["value"]) == (True, {"n": 5})
-    assert finished(client, workflow(cache("delete", "shared"))).final_output["deleted"] is True
-    got = finished(client, workflow(cache("get", "shared"))).final_output
+    assert (
+        finished(client, workflow(cache("delete", "shared", scope="tenant"))).final_output["deleted"] is True
+    )
+    got = finished(client, workflow(cache("get", "shared", scope="tenant"))).final_output
     assert (got["found"], got["value"]) == (False, None)
 
 

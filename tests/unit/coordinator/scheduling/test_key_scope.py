@@ -8,11 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.shared_keys import shared_key_warnings
+from node.coordinator.shared_keys import registration_key_problems
 from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.flow_control.keyed_state import owned_key, shared_key
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_23
-from node.language.messages import Concurrency
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.language import codec
+from node.language.messages import Concurrency, ControlPlan
+from node.values.key_collisions import KeyUse, key_uses_in
+from tests.unit.coordinator.plans import Machine, waits
 from tests.unit.coordinator.scheduling.test_slot_lending import ONE, Cluster, stages, step, workflow
 
 
@@ -49,11 +53,14 @@ def test_cancel_oldest_skips_older_executions_of_other_workflows(scope):
     assert [x.ending for x in started] == ["", "cancelled", ""]
 
 
-def warnings(
-    own: Concurrency, other: Concurrency, *, tenant="default", name="new", may_read=True
+def problems(
+    own: str | None, other: Concurrency, *, tenant="default", name="new", may_read=True
 ) -> list[str]:
     state = Cluster(payroll=workflow(None, step(other))).state
-    return shared_key_warnings(state, tenant, name, workflow(own), lambda _: may_read)
+    keys = list(key_uses_in({"language": 2, "nodes": [{"policy": {"concurrency": {"key": own}}}]}))
+    found = registration_key_problems(state, tenant, name, keys, lambda _: may_read)
+    assert all(each.path == "nodes[0].policy.concurrency.key" for each in found)
+    return [each.message for each in found]
 
 
 @pytest.mark.parametrize(
@@ -70,14 +77,84 @@ def warnings(
         (None, None, 0),
     ],
 )
-def test_registration_warns_of_similar_keys(own, other, count):
-    assert len(warnings(Concurrency(1, own), Concurrency(1, other))) == count
+def test_registration_refuses_keys_that_can_be_the_same(own, other, count):
+    assert len(problems(own, Concurrency(1, other))) == count
 
 
-def test_there_is_no_warning_with_a_scope_or_about_a_workflow_that_the_caller_cannot_see():
-    shared = replace(ONE, scope="tenant")
-    assert warnings(ONE, shared) == warnings(shared, ONE) == warnings(ONE, ONE, name="payroll") == []
-    assert warnings(ONE, ONE, tenant="other") == warnings(ONE, ONE, may_read=False) == []
+def test_only_another_workflow_of_the_tenant_that_shares_its_key_collides():
+    assert problems(ONE.key, replace(ONE, scope="tenant"))
+    assert problems(ONE.key, replace(ONE, scope="workflow")) == []
+    assert problems(ONE.key, ONE, name="payroll") == problems(ONE.key, ONE, tenant="other") == []
+
+
+def test_the_refusal_does_not_name_a_workflow_that_the_caller_cannot_read():
+    [named], [hidden] = (problems(ONE.key, ONE, may_read=each) for each in (True, False))
+    assert "payroll" in named
+    assert "payroll" not in hidden
+
+
+def keyed_plan(type: str, name: str, *, is_old: bool = False, **data) -> ControlPlan:
+    """Return the plan of one keyed step, as a cluster below feature level 21 stores it if `is_old`."""
+    data |= {"cache_op": "get", "cache_key": "k"} if type == "cache" else {"requests_per_second": 1}
+    definition = {"language": 2, "workflow_id": name, "nodes": [{"id": "a", "type": type, "data": data}]}
+    plan = language_compiler()(json.dumps(definition).encode()).control
+    return replace(plan, key_scopes={}, key_owner="") if is_old else plan
+
+
+@pytest.mark.parametrize(
+    ("data", "is_old", "is_shared"),
+    [
+        ({}, False, False),
+        ({}, True, True),
+        ({"scope": "tenant"}, False, True),
+        ({"key": "api"}, False, True),
+        ({"key": "api", "scope": "workflow"}, False, False),
+    ],
+)
+def test_workflows_share_a_limiter_only_by_a_key_or_a_scope_or_as_old_versions(data, is_old, is_shared):
+    m = Cluster(LEVEL_0_24, **{name: keyed_plan("throttle", name, is_old=is_old, **data) for name in "ab"})
+    for name in "ab":
+        x = m.run(name, name)
+        m.report(
+            x,
+            0,
+            waits(m.plans[name], 0, "rate", name="k", data=codec.encode({"count": 1.0, "window_s": 1.0})),
+        )
+    assert (stages(x) == [Stage.TIMER]) == is_shared
+
+
+def test_a_tenant_key_cannot_spell_the_key_of_a_workflow():
+    owned = owned_key("default", "payroll", "k")
+    assert shared_key(*owned) != owned
+
+
+def test_workflows_without_an_id_do_not_share_the_limit_of_a_step_without_a_key():
+    plans = [
+        replace(workflow(None, step(Concurrency(1))), hash=bytes([n] * 32), key_owner=str(n)) for n in (1, 2)
+    ]
+    m = Machine(*plans)
+    started = [m.start(plans[at], str(id), workflow_id="") for id, at in enumerate((0, 1, 0))]
+    assert [stages(x) for x in started] == [[Stage.ACTIVE], [Stage.ACTIVE], [Stage.SLOT]]
+
+
+@pytest.mark.parametrize(
+    ("type", "old_workflows", "level", "is_refused"),
+    [
+        ("cache", "a", LEVEL_0_24, True),
+        ("cache", "b", LEVEL_0_24, False),
+        ("cache", "a", LEVEL_0_23, False),
+        ("throttle", "a", LEVEL_0_24, False),
+        ("throttle", "ab", LEVEL_0_24, True),
+    ],
+)
+def test_a_new_version_needs_a_scope_if_it_would_lose_what_an_old_one_shares(
+    type, old_workflows, level, is_refused
+):
+    state = Cluster(
+        level, **{name: keyed_plan(type, name, is_old=name in old_workflows) for name in "ab"}
+    ).state
+    keys = [KeyUse("nodes[0].data", type, "a", "")]
+    assert bool(registration_key_problems(state, "default", "a", keys, lambda _: True)) == is_refused
 
 
 def compiled(**limit):

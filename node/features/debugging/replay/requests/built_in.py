@@ -76,10 +76,14 @@ def _child(data: Data, wait: Suspend | None) -> ExternalStepRequest:
 
 def _cache(data: Data, wait: Suspend | None) -> ExternalStepRequest:
     assert wait is not None
-    content = {"cache_op": data["cache_op"], "cache_key": wait.name}
+    content = {"cache_op": data["cache_op"], "cache_key": wait.name} | _shared_scope(data)
     if data["cache_op"] != "set":
         return ExternalStepRequest("cache", "answer", content)
     return ExternalStepRequest("cache", "answer", content | {"value": wait.data}, {"ttl_s": wait.duration_s})
+
+
+def _shared_scope(data: Data) -> dict[str, Value]:
+    return {"scope": "tenant"} if data.get("scope") == "tenant" else {}
 
 
 def _tags(data: Data, wait: Suspend | None) -> ExternalStepRequest:

@@ -61,5 +61,5 @@ def describe_write(resolver: StepValueResolver, step_id: str) -> str:
     if step.type == "sub_workflow":
         return f"starts the workflow {field_text('workflow_id')}"
     if step.type == "cache":
-        return f"changes the key {field_text('cache_key')} in the cache, which all executions share"
+        return f"changes the key {field_text('cache_key')} in the cache, which other executions may read"
     return "writes, according to its policy"

@@ -328,12 +328,15 @@ class _WorkflowAssembler:
             values["errors"] = as_template(f"{errors.expression}.map(m => m.msg.error)")
         if draft.context_step:
             key = f"node-red/{re.sub(r'[^A-Za-z0-9_.-]', '_', self._file.name)[:100]}"
-            flow.put(self._before, "cache", {"cache_op": "get", "cache_key": key})
+            entry = {"cache_key": key, "scope": "tenant"}  # All workflows from one file share the context.
+            flow.put(self._before, "cache", {"cache_op": "get", **entry})
             left = builder.step(
                 "context after", "expression", {"expression": draft.context}, draft.context_step
             )
-            builder.step("keep context", "cache", {"cache_op": "set", "cache_key": key, "ttl": "30d"}, left)
-            flow.tree["policy"] = {"concurrency": {"key": literal(key), "max": 1, "on_full": "queue"}}
+            builder.step("keep context", "cache", {"cache_op": "set", **entry, "ttl": "30d"}, left)
+            flow.tree["policy"] = {
+                "concurrency": {"key": literal(key), "max": 1, "on_full": "queue", "scope": "tenant"}
+            }
         if draft.reads_env:
             declared = {"type": "object", "default": {}, "title": "Environment variables"}
             flow.tree.setdefault("inputs", {})["env"] = declared

@@ -1,0 +1,51 @@
+"""Checks the keys of the workflows in a plan, so that `apply` refuses a missing `scope` before it changes anything."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+
+from cli.workflows.folder_files import WorkflowFile
+from node.caller import DEFAULT_TENANT
+from node.language.versions.layout import as_json
+from node.values.key_collisions import (
+    CONCURRENCY,
+    SCOPE_MISSING,
+    KeyPattern,
+    collision_message,
+    key_pattern,
+    key_uses_in,
+)
+from thaiyyal.client import ApiError, Client
+
+
+class FolderKeys:
+    """The concurrency keys that the files of a folder can share."""
+
+    def __init__(self, files: Mapping[str, WorkflowFile]) -> None:
+        self._users: dict[KeyPattern | None, set[str]] = {}
+        self._keys = {id: list(key_uses_in(json.loads(as_json(file.tree)))) for id, file in files.items()}
+        for id, keys in self._keys.items():
+            for key in keys:
+                if key.kind == CONCURRENCY and key.scope != "workflow":
+                    self._users.setdefault(key_pattern(key.name, DEFAULT_TENANT), set()).add(id)
+        self._users.pop(None, None)
+
+    async def problems(self, client: Client, id: str, file: WorkflowFile) -> list[str]:
+        """Return the formatted problems of keys that need a scope, because of other files or stored versions."""
+        unscoped = [key for key in self._keys[id] if not key.scope]
+        found: dict[str, str] = {}
+        if unscoped:
+            with suppress(ApiError):  # Older nodes do not know `id`.
+                report = await client.validate(as_json(file.tree), workflow_id=id)
+                found = {
+                    each["path"]: each["message"]
+                    for each in report["problems"]
+                    if each["code"] == SCOPE_MISSING
+                }
+        for key in unscoped:
+            pattern = key_pattern(key.name, DEFAULT_TENANT) if key.kind == CONCURRENCY else None
+            if others := self._users.get(pattern, set()) - {id}:
+                found[key.path] = collision_message(list(others))
+        return [file.describe(path, message) for path, message in found.items()]
