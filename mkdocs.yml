@@ -196,6 +196,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Workflow language:
           - reference/language/README.md
           - reference/language/workflow-definition.md
+          - reference/language/mistakes.md
           - reference/language/execution-order.md
           - reference/language/expressions.md
           - reference/language/functions.md

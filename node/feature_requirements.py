@@ -177,6 +177,16 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for place, expression in _expressions_in(definition, places, policies)
         for name in sorted(FUNCTIONS_ADDED_IN_0_23.intersection(call.name for call in expression.calls))
     ]
+    needs += [
+        FeatureRequirement(LEVEL_0_24, f"edges[{index}].sourceHandle", "an edge starts at the port `always`")
+        for index, edge in enumerate(definition.edges)
+        if edge.is_always
+    ]
+    needs += [
+        FeatureRequirement(LEVEL_0_24, f"{places[step.id]}.data.shared", "a step has `shared`")
+        for step in definition.steps
+        if step.type in ("accumulator", "counter") and definition.level > 1 and "shared" in (step.raw or {})
+    ]
     return tuple(needs)
 
 

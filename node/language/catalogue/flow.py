@@ -134,8 +134,8 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
         ),
         {
             "join_strategy": FieldDoc(
-                "`all` returns every result. `any` and `first` return the result of the first edge. The step always "
-                "waits for all branches.",
+                "`all` returns every result. `any` and `first` return the result of the branch that ran, and are "
+                "refused on parallel branches.",
                 "all",
                 choices=("all", "any", "first"),
             ),

@@ -15,16 +15,10 @@ from difflib import get_close_matches
 from typing import Any, Final
 
 from node.language.durations import DurationInvalid, format_duration, parse_duration_or_days
+from node.language.policies.policy import misplaced_field_advice
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from thaiyyal.api.workflows.names import LABEL_PATTERN
-
-_MISPLACED_FIELDS: Final = {
-    "class": "next to the step's id and type",
-    "undo": "in the step's `policy`",
-    "undo_if_in_doubt": "in the step's `policy`",
-}
-"""The correct locations of fields that users put in a step's `data` by mistake."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,8 +215,8 @@ def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]
                     if suggestions
                     else f"; {type_name} has {_listed(known)}"
                 )
-                if name in _MISPLACED_FIELDS:
-                    hint = f"; it belongs {_MISPLACED_FIELDS[name]}, not in its data"
+                if advice := misplaced_field_advice(name):
+                    hint = f"; {advice}"
                 found.append((name, f"unknown field {name!r}{hint}"))
         elif value is not None:
             text = _problem(field, value)

@@ -108,12 +108,12 @@ def _level1_data(step: Step, fields: Sequence[Field]) -> dict[str, Any]:
     return prepared
 
 
-def _shape_of_level1(step_type: StepType, **more: Any) -> StepShape:
+def _shape_of_level1(step_type: StepType, *added: F, **more: Any) -> StepShape:
     fields = tuple(
         F(field.name, _KIND_OF_LEVEL1[field.kind], field.required, null=_NULL_OF_LEVEL1.get(field.name, ""))
         for field in step_type.fields
     )
-    return StepShape(fields, **more)
+    return StepShape(fields + added, **more)
 
 
 _CONDITION = F("condition", "expression", True)
@@ -341,6 +341,10 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
         **{
             name: _shape_of_level1(LEVEL1[name], one_of=("context_values", "context_name"))
             for name in ("context_variable", "context_constant")
+        },
+        **{
+            name: _shape_of_level1(LEVEL1[name], F("shared", "boolean", fixed=True))
+            for name in ("accumulator", "counter")
         },
     }
 )

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from node.language.analysis.lint import lint_workflow
+from tests.support.findings import findings_of
 from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import CodeDriver
 from thaiyyal.workflows import guards, registered, stored_values
@@ -121,7 +121,7 @@ def test_an_ordinary_function_has_no_validation_warnings(load):
         )
     )
     [plan] = CodeDriver()._plans.values()
-    assert list(lint_workflow(plan)) == []
+    assert list(findings_of(plan)) == []
 
 
 def test_only_the_authors_own_text_is_a_template(drive):

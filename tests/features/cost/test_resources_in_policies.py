@@ -12,7 +12,6 @@ from node.coordinator.oversized_steps import MemberResources, find_oversized_ste
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, Unavailable
 from node.features.workflows.migrations.version_diff import diff_plans
-from node.language.analysis.lint import lint_workflow
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.messages import Resources, ResourceSize
@@ -20,6 +19,7 @@ from node.language.plan import Plan, compile_plan
 from node.language.policies.policy import parse_policy
 from node.language.policies.resources import GIB, MIB
 from node.language.policies.schema import policy_schema
+from tests.support.findings import findings_of
 from tests.support.rigs.language_v2_rig import level2
 from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
@@ -160,8 +160,8 @@ def test_different_resources_count_as_a_changed_step_in_a_migration() -> None:
 
 def test_memory_max_of_a_write_is_warned_of() -> None:
     grows = {"memory_max": "8GiB"}
-    assert lint_workflow(plan_of(with_resources(grows, GET))) == []
-    [found] = lint_workflow(plan_of(with_resources(grows, GET, effect="write")))
+    assert findings_of(plan_of(with_resources(grows, GET))) == []
+    [found] = findings_of(plan_of(with_resources(grows, GET, effect="write")))
     assert found.path == "nodes[0].policy.resources.memory_max"
 
 
@@ -225,4 +225,4 @@ def test_there_is_no_warning_until_every_live_node_has_reported_its_capacity() -
 
 
 def test_resources_beside_the_policy_are_warned_of() -> None:
-    assert [found.path for found in lint_workflow(plan_of(GET | {"resources": {}}))] == ["nodes[0].resources"]
+    assert [found.path for found in findings_of(plan_of(GET | {"resources": {}}))] == ["nodes[0].resources"]

@@ -12,7 +12,7 @@ import pytest
 from node.coordinator.run import commands as c
 from node.feature_levels import LEVEL_0_23
 from node.feature_requirements import feature_requirements_of
-from node.language.classification.lint import check_classification
+from node.language.classification.lint import check_readable_data
 from node.language.loading.loader import load
 from node.language.messages import SegmentResult, Wait
 from node.language.plan import compile_plan
@@ -100,7 +100,7 @@ def test_only_the_built_in_type_needs_the_new_feature_level() -> None:
 def test_tags_cannot_read_secrets_or_classified_data(tmp_path: Path) -> None:
     who = {"subject": ["inputs.who"]}
     leaks = step("mark", "set_tags", tags={"who": "{{ inputs.who }}"})
-    [warning] = check_classification(compile_plan(load(json.dumps(workflow([leaks]) | who).encode())))
+    [warning] = check_readable_data(compile_plan(load(json.dumps(workflow([leaks]) | who).encode())))
     assert warning.path == "nodes[0].data.tags"
     with embedded_node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as node:
         with pytest.raises(HTTPError, match="422") as rejected:

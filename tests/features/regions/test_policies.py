@@ -17,7 +17,6 @@ from node.features.optimizer.patches import apply_edits, set_field
 from node.features.workflows.migrations.version_diff import diff_plans
 from node.features.workflows.validation.obstacles import ObstacleChecker
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
-from node.language.analysis.lint import lint_workflow
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import Plan, compile_plan
@@ -28,6 +27,7 @@ from node.language.policies.schema import policy_schema, workflow_policy_schema
 from node.language.steps.registry import LEVEL1
 from node.language.versions.difference import diff_definitions
 from node.worker.capabilities import WorkerCapabilities
+from tests.support.findings import findings_of
 from tests.support.rigs.language_v2_rig import level2
 from tests.transcripts import Transcribed, transcribed
 
@@ -107,11 +107,11 @@ def test_a_step_overrules_what_its_workflow_prefers_and_not_what_it_requires() -
 
 @pytest.mark.parametrize("level", [None, 1])
 @pytest.mark.parametrize("own", [EAST, BOTH, {"region": "Sales, North"}, {"prefer": 5}])
-def test_language_version_1_ignores_workflow_regions_with_a_warning(own: Any, level: Any) -> None:
+def test_language_version_1_ignores_workflow_regions_so_they_are_refused(own: Any, level: Any) -> None:
     workflow = flow({"region": "eu-west"}, None, whole=own, level=level)
     stored = load(json.dumps(workflow)).canonical
     assert places(plan_of(workflow)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
-    warned = [each for each in lint_workflow(plan_of(workflow)) if each.path.startswith("policy.")]
+    warned = [each for each in findings_of(plan_of(workflow)) if each.path.startswith("policy.")]
     assert [(each.path, each.message) for each in warned] == [
         (f"policy.{name}", transcribed()) for name in own
     ]

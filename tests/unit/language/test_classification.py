@@ -11,7 +11,6 @@ from jsonschema import Draft202012Validator
 
 from node.coordinator.payload_validation import check_payload
 from node.feature_requirements import feature_requirements_of
-from node.language.analysis.lint import lint_workflow
 from node.language.analysis.renamer import with_inputs_renamed
 from node.language.classification.changes import describe_classification_changes
 from node.language.classification.propagation import (
@@ -25,6 +24,7 @@ from node.language.loading.loader import LoadError, load
 from node.language.messages import WorkflowClassification
 from node.language.plan import Plan, compile_plan
 from node.language.schema import workflow_schema
+from tests.support.findings import findings_of
 from tests.transcripts import Transcribed, transcribed
 
 Json = dict[str, Any]
@@ -54,7 +54,7 @@ def planned(*nodes: Json, **top: Any) -> Plan:
 
 
 def warned(*nodes: Json, **top: Any) -> dict[str, str]:
-    return {found.path: found.message for found in lint_workflow(planned(*nodes, **top))}
+    return {found.path: found.message for found in findings_of(planned(*nodes, **top))}
 
 
 def test_the_control_plan_has_the_classification_and_needs_feature_level_8() -> None:
@@ -121,7 +121,7 @@ def test_an_editors_keys_of_these_names_change_nothing(given: Any) -> None:
     plan = compile_plan(load(payload))
     assert plan.hash == hashlib.sha256(json.dumps(payload, separators=(",", ":")).encode()).digest()
     assert (plan.classification, feature_requirements_of(plan.definition, plan.control())) == (None, ())
-    assert [found.path for found in lint_workflow(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
+    assert [found.path for found in findings_of(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
 
 
 @pytest.mark.parametrize("subject", ["inputs.email", "lower(inputs.email"])
@@ -132,14 +132,16 @@ def test_an_invalid_classification_from_an_earlier_release_loads_but_fails_valid
     assert (report.valid, report.problems[-1].path) == (False, "nodes[0].class")
 
 
-def test_validate_says_that_a_class_of_a_step_alone_may_be_an_editors() -> None:
-    assert warned(computes("a", "1", "persnal"))["nodes[0].class"] == transcribed("personal")
+def test_validate_warns_of_a_class_that_resembles_a_built_in_one() -> None:
+    assert warned(computes("a", "1", "persnal"), subject="inputs.email")["nodes[0].class"] == transcribed(
+        "personal"
+    )
 
 
 def test_v1_ignores_classification_and_warns() -> None:
     plan = planned(step("a", "number", "health", value=1), language=1, **CLASSIFIED)
     assert (plan.classification, plan.definition.inputs) == (None, {})
-    warned_paths = [found.path for found in lint_workflow(plan) if "privacy classify" in found.message]
+    warned_paths = [found.path for found in findings_of(plan) if "privacy classify" in found.message]
     assert warned_paths == ["subject", "inputs.iban.class", "nodes[0].class"]
 
 

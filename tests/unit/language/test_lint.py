@@ -1,4 +1,4 @@
-"""Tests for warnings about valid workflows: unreachable steps, premature reads and ignored fields."""
+"""Tests for the mistakes and warnings of workflows that compile, such as ignored fields and premature reads."""
 
 from __future__ import annotations
 
@@ -7,16 +7,15 @@ from typing import Any
 
 import pytest
 
-from node.language.analysis.lint import lint_workflow
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local
-from node.language.steps.base import StepParameters, StepType
 from node.language.steps.registry import LEVEL1
-from node.language.v2.lint.checks import _FIELD_PRECEDENCE
+from node.language.v2.lint.fields import _FIELD_PRECEDENCE
 from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
+from tests.support.findings import findings_of
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.language.v2.step_runs import run_step
 
@@ -26,7 +25,7 @@ FAILS = " will fail: "
 
 
 def warnings(payload: Any) -> dict[str, str]:
-    return {found.path: found.message for found in lint_workflow(compile_plan(load(payload)))}
+    return {found.path: found.message for found in findings_of(compile_plan(load(payload)))}
 
 
 def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
@@ -48,7 +47,7 @@ def test_no_step_that_ran_in_the_original_is_flagged_as_unreachable_or_failing(f
             continue
         ran = (case.expect.get("node_results") or {}).keys()
         ids = {f"nodes[{step.step.index}]": step.id for step in plan.steps}
-        for found in lint_workflow(plan):
+        for found in findings_of(plan):
             if NEVER_RUNS in found.message or FAILS in found.message:
                 assert ids[found.path] not in ran, case.id
 
@@ -99,77 +98,13 @@ def test_a_timeout_port_without_a_timeout_at_level_2() -> None:
         "edges": [edge("a", "b", "timeout")],
     }
     found = warnings(payload)
-    assert found["edges[0].sourceHandle"] == transcribed()
-    assert found["nodes[1]"] == transcribed()
+    assert found == {"edges[0].sourceHandle": transcribed()}
     payload["nodes"][0]["data"]["timeout"] = "1h"
     assert warnings(payload) == {}
 
 
 def level2(nodes: list[Any], *edges: Any) -> Any:
     return {"language": 2, "nodes": nodes, "edges": list(edges)}
-
-
-APPROVALS = [node("boss", "approval", timeout="1h"), node("head", "approval")]
-ESCALATED = edge("boss", "head", "timeout")
-REASON = {"why": "{{ input.comment }}"}
-
-
-def test_a_merge_that_earlier_versions_gave_the_result_of_a_dead_port() -> None:
-    refused = [edge("boss", "no", "rejected"), edge("head", "no", "rejected")]
-    (text,) = warnings(level2([*APPROVALS, node("no", "set", values=REASON)], ESCALATED, *refused)).values()
-    assert text == (transcribed("'no'", "boss", "rejected"))
-    assert warnings(level2([*APPROVALS, node("no", "set", values={"ok": False})], ESCALATED, *refused)) == {}
-
-
-@pytest.mark.parametrize(
-    ("kind", "data", "changed"),
-    [
-        ("expression", {"expression": "input.comment"}, True),
-        ("expression", {"expression": "comment"}, True),
-        ("expression", {"expression": "inputs.comment"}, False),
-        ("condition", {"condition": "== 5"}, True),
-        ("log", {"message": "hello"}, True),
-        ("fail", {"message": "{{ item }}"}, True),
-        ("fail", {"message": "no"}, False),
-        ("for_each", {"items": "{{ inputs.rows }}"}, False),
-        ("for_each", {}, True),
-        ("cache", {"cache_op": "get", "cache_key": "k"}, False),
-    ],
-)
-def test_only_merges_that_look_at_their_input_have_changed(kind: str, data: Any, changed: bool) -> None:
-    nodes = [*APPROVALS, node("no", kind, **data), node("body", "set", values={})]
-    edges = [ESCALATED, edge("boss", "no", "rejected"), edge("head", "no", "rejected")]
-    edges += [edge("no", "body", "item")] if kind == "for_each" else []
-    assert [path for path in warnings(level2(nodes, *edges)) if path == "nodes[2]"] == ["nodes[2]"] * changed
-
-
-def test_a_merge_whose_first_edge_is_always_live_has_not_changed() -> None:
-    nodes = [*APPROVALS, node("no", "set", values=REASON)]
-    into = [edge("boss", "no", "timeout"), edge("head", "no", "rejected")]
-    assert warnings(level2(nodes, ESCALATED, *into)) == {}, (
-        "no way leads to the second but by the port of the first"
-    )
-    assert warnings(level2(nodes, ESCALATED, edge("boss", "no"), into[1])) == {}, "an edge without a port"
-    both = [edge("boss", "no", "rejected"), edge("boss", "no", "approved")]
-    assert warnings(level2([*APPROVALS[:1], nodes[2]], *both)) == {}, "the same result by either port"
-
-
-def test_a_step_that_takes_all_inputs_has_changed_with_any_dead_port() -> None:
-    nodes = [node("boss", "approval"), node("all", "join")]
-    (text,) = warnings(
-        level2(nodes, edge("boss", "all", "rejected"), edge("boss", "all", "approved"))
-    ).values()
-    assert text == transcribed("boss")
-
-
-@pytest.mark.parametrize(("inputs", "changed"), [("none", False), ("first", False), ("all", True)])
-def test_of_python_steps_those_have_changed_that_get_other_inputs(inputs: str, changed: bool) -> None:
-    takes = StepParameters(inputs, "", True, (), False)
-    own = StepType("own", (), "pure", lambda *_: None, needs_data=False, parameters=takes)
-    both = [edge("boss", "s", "rejected"), edge("boss", "s", "approved")]
-    payload = json.dumps(level2([node("boss", "approval"), node("s", "own")], *both))
-    found = lint_workflow(compile_plan(load(payload, registry={**LEVEL1, "own": own})))
-    assert ["version 0.1" in problem.message for problem in found] == [True] * changed
 
 
 FIELDS = {
@@ -217,9 +152,7 @@ def test_a_step_without_an_edge_is_flagged_as_failing_exactly_if_it_fails(level:
     data = {name: FIELDS[name] for name in names if name in FIELDS}
     plan = compile_plan(load({"language": level, "nodes": [node("s", kind, **data)]}))
     error = run_local(plan).error
-    assert [found.path for found in lint_workflow(plan) if FAILS in found.message] == ["nodes[0]"] * bool(
-        error
-    )
+    assert [found.path for found in findings_of(plan) if FAILS in found.message] == ["nodes[0]"] * bool(error)
 
 
 def test_an_operation_takes_exactly_two_inputs() -> None:
@@ -350,7 +283,7 @@ def test_a_policy_that_leaves_no_time(level: int, name: str) -> None:
         ("sort", {"key": "item", "field": "a"}, ".field", transcribed("key")),
         ("join", {"timeout": "5s"}, ".timeout", transcribed()),
         ("extract", {}, "", transcribed()),
-        ("range", {"start": 1}, "", transcribed("10")),
+        ("range", {"start": 1}, "", transcribed("end")),
         (
             "switch",
             {"cases": [{"when": "true", "output_path": "error"}]},
@@ -468,7 +401,7 @@ def test_two_steps_on_one_key_of_the_cache_without_a_path() -> None:
 
 def test_warnings_are_bounded_and_come_quickly() -> None:
     nodes = [node(f"n{at}", "sort", feild="x") for at in range(3000)]
-    assert len(lint_workflow(compile_plan(load(json.dumps({"nodes": nodes}))))) == 100
+    assert len(findings_of(compile_plan(load(json.dumps({"language": 1, "nodes": nodes}))))) == 100
 
 
 @pytest.mark.parametrize(

@@ -15,12 +15,12 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.remote_step_types import NodeStepTypes, with_declared_effects
 from node.coordinator.state.flow_control.breakers import destinations
 from node.errors import RequestInvalid
-from node.language.analysis.lint import lint_workflow
 from node.language.loading.loader import LoadError, load
 from node.language.plan import compile_plan
 from node.language.policies.node_labels import placeholder_step_type
 from node.language.steps.registry import LEVEL1
 from node.worker.capabilities import WorkerCapabilities
+from tests.support.findings import findings_of
 from tests.transcripts import transcribed
 
 ON = {"code": "42"}
@@ -67,7 +67,7 @@ def test_a_step_cannot_require_another_value_than_its_workflow(level: int) -> No
 def test_v1_ignores_a_possible_editor_key_and_warns(level: int | None, labels: Any) -> None:
     plan = compile_plan(load(chain(level, ONE, labels=labels)))
     assert plan.segments[0].policy is None
-    assert [each.path for each in lint_workflow(plan)] == ["policy.labels"]
+    assert [each.path for each in findings_of(plan)] == ["policy.labels"]
 
 
 @both_levels

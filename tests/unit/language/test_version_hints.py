@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from node.coordinator.payload_validation import check_payload
-from node.language.analysis.version_hints import version_warnings
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.runtime.executor import run_local
@@ -49,23 +48,6 @@ def test_a_step_type_of_version_2_is_named_by_validation_and_by_a_run() -> None:
     error = run_local(definition).error
     assert error is not None
     assert (error.code, error.message) == ("unknown_step_type", transcribed(ADVICE))
-
-
-@pytest.mark.parametrize(
-    ("expression", "warnings"),
-    [
-        ("inputs.n", 1),
-        ("input.map(x => x)", 1),
-        ("{a: 1}", 1),
-        ("input.inputs.n", 0),
-        ("input == 'a => b'", 0),
-    ],
-)
-def test_a_valid_version_1_workflow_gets_at_most_a_warning(expression: str, warnings: int) -> None:
-    definition = load(workflow("expression", {"expression": expression}))
-    report = check_payload(definition.canonical)
-    assert (report.problems, sum(ADVICE in found.message for found in report.warnings)) == ((), warnings)
-    assert not list(version_warnings(load(workflow("expression", {"expression": expression}, language=1))))
 
 
 @pytest.mark.parametrize(

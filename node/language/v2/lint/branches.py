@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
@@ -12,6 +13,8 @@ from node.language.v2.plan import ERROR_PORT
 
 ports_max: Final = 4096
 """The number of ports to track, which bounds the memory. Branches from further ports count as parallel."""
+compared_max: Final = 50
+"""The number of earlier branches that each branch is compared with, which bounds the time."""
 
 
 class _Condition(NamedTuple):
@@ -64,15 +67,15 @@ class _Branches:
         """Return whether more than `count` of the step's incoming edges may be followed in one execution."""
         if len(step.sources) <= count or self._plan.is_compensation_entry(step):
             return False
-        alternatives: list[_Condition] = []
+        alternatives: list[deque[_Condition]] = []
         for edge in self._edges(step, self.steps):
-            at = next((at for at, group in enumerate(alternatives) if group.excludes(edge)), None)
-            if at is not None:
-                alternatives[at] = alternatives[at].either(edge)
+            group = next((each for each in alternatives if all(map(edge.excludes, each))), None)
+            if group is not None:
+                group.append(edge)
             elif len(alternatives) == count:
                 return True
             else:
-                alternatives.append(edge)
+                alternatives.append(deque([edge], compared_max))
         return False
 
 
@@ -112,18 +115,18 @@ def check_shared_totals(plan: Plan) -> Iterable[ValidationIssue]:
 
 def _continued_totals(plan: Plan, steps: Sequence[StepPlan]) -> Iterator[tuple[StepPlan, StepPlan]]:
     conditions = _Branches(plan).steps
-    earlier: StepPlan | None = None
-    has_total = _Condition()
+    earlier: deque[StepPlan] = deque(maxlen=compared_max)
     for step in steps:
         data, own = _data(step), conditions[step.id]
         is_counter = step.type == "counter"
         if is_counter and (data["counter_op"] == "reset" or data.get("initial_value") is not None):
-            earlier = None
+            earlier.clear()
         if data["counter_op"] in ("get", "reset") if is_counter else not step.sources:
             continue
-        if earlier is not None and not own.excludes(has_total) and data.get("shared") is not True:
-            yield step, earlier
-        earlier, has_total = step, own if earlier is None else has_total.either(own)
+        other = next((each for each in earlier if not own.excludes(conditions[each.id])), None)
+        if other is not None and data.get("shared") is not True:
+            yield step, other
+        earlier.append(step)
 
 
 def check_cache_races(plan: Plan) -> Iterable[ValidationIssue]:

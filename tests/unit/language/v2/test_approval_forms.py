@@ -14,7 +14,7 @@ from node.language.messages import SegmentResult, Task
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment_now
 from node.language.steps.base import Services
-from node.language.v2.lint.checks import check_ineffective_fields
+from node.language.v2.lint.checks import check_approvals
 from node.language.v2.steps.approval_forms import form_fields_max, shown_max, title_chars_max
 from tests.transcripts import Transcribed, transcribed
 
@@ -113,5 +113,5 @@ def test_computed_escalation_targets_are_validated_when_the_wait_starts() -> Non
 def test_settings_without_effect_are_flagged(
     data: dict[str, Any], ways: list[str], places: list[str]
 ) -> None:
-    found = [problem.path for problem in check_ineffective_fields(plan_of(data, *ways))]
+    found = [problem.path for problem in check_approvals(plan_of(data, *ways))]
     assert found == [f"nodes[0].data.{place}" for place in places]

@@ -12,7 +12,6 @@ from node.feature_levels import LEVEL_0_23
 from node.feature_requirements import feature_requirements_of
 from node.features.triggers.failure_handlers.state import SAMPLE_INPUTS
 from node.features.workflows.validation.locations import PartialWorkflow
-from node.language.analysis.lint import lint_workflow
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
 from node.language.definition import LoadError
 from node.language.loading.loader import load
@@ -25,6 +24,7 @@ from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import diff_definitions
 from node.language.versions.fingerprint import definition_fingerprint
 from node.language.versions.three_way_merge import merge_definitions
+from tests.support.findings import findings_of
 from tests.support.rigs.saga_rig import step, undoable, workflow
 from tests.transcripts import transcribed
 
@@ -172,7 +172,7 @@ def test_version_1_ignores_the_workflow_settings_with_a_warning():
     plan = plan_of(tree)
     assert plan.control().segments == plan_of(tree | {"policy": {}}).control().segments
     assert not feature_requirements_of(plan.definition, plan.control())
-    assert [each.path for each in lint_workflow(plan)] == [f"policy.{name}" for name in policy]
+    assert [each.path for each in findings_of(plan)] == [f"policy.{name}" for name in policy]
     assert find_sub_workflow_calls(tree) == []
     assert with_steps_renamed(tree, {"c": "d"}).workflow["policy"] == policy
 
@@ -182,7 +182,7 @@ def test_version_1_ignores_the_workflow_settings_with_a_warning():
 def test_a_custom_step_type_overrides_the_built_in_one(name, labels):
     tree = workflow([A, B, step("own", name)], "a own", "b own", labels=labels)
     plan = compile_plan(load(json.dumps(tree), registry={**TYPES, name: own_type(name)}, for_others=True))
-    assert (plan.control().races, plan.control().restarts, lint_workflow(plan)) == ((), (), [])
+    assert (plan.control().races, plan.control().restarts, findings_of(plan)) == ((), (), [])
 
 
 def test_without_the_modules_the_edges_show_whether_a_step_is_built_in():
@@ -201,7 +201,7 @@ QUIET = {
     ),
     "the result is not the input": workflow([TEXT, expression("u", "input == 7")]),
     "a compensated merge": workflow(
-        [CHECK, B, undo("a", "u"), expression("u", "input.result")], "b a", "check b", "check:true a"
+        [CHECK, B, undo("a", "u"), expression("u", "input.result")], "b a", "check:always b", "check:true a"
     ),
     "approval in finally": workflow([A, step("c", "approval")], **FINALLY),
     "cache in a compensation": workflow(
@@ -227,7 +227,7 @@ QUIET = {
 
 @pytest.mark.parametrize("case", QUIET)
 def test_a_correct_workflow_has_no_warning(case):
-    assert lint_workflow(plan_of(QUIET[case])) == []
+    assert findings_of(plan_of(QUIET[case])) == []
 
 
 WARNED = {
@@ -250,9 +250,9 @@ WARNED = {
 
 
 @pytest.mark.parametrize("case", WARNED)
-def test_a_probable_mistake_gets_one_warning(case):
+def test_a_probable_mistake_is_reported_once(case):
     path, tree = WARNED[case]
-    assert [(each.path, each.message) for each in lint_workflow(plan_of(tree))] == [(path, transcribed())]
+    assert [(each.path, each.message) for each in findings_of(plan_of(tree))] == [(path, transcribed())]
 
 
 def test_a_handler_is_never_the_final_output():

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from node.language.analysis.lint import lint_workflow
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local_async
@@ -14,6 +13,7 @@ from node.language.steps.base import HttpRequest, HttpResponse, Services, Settin
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import StepData
+from tests.support.findings import findings_of
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.language.v2.test_loader import define, node, problems
 
@@ -81,9 +81,7 @@ def test_a_policy_key_cannot_use_link() -> None:
 
 
 def warnings(*nodes: dict[str, Any]) -> list[str]:
-    return [
-        found.message for found in lint_workflow(compile_plan(define(*nodes))) if "link(" in found.message
-    ]
+    return [found.message for found in findings_of(compile_plan(define(*nodes))) if "link(" in found.message]
 
 
 def test_a_link_that_no_step_waits_for_is_flagged() -> None:
@@ -145,5 +143,5 @@ def test_the_link_of_an_approval_in_a_loop_must_be_created_in_that_loop() -> Non
         {"source": "mail", "target": "each"},
         {"source": "each", "sourceHandle": "item", "target": "boss"},
     ]
-    found = lint_workflow(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
+    found = findings_of(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
     assert "\n".join(each.message for each in found) == transcribed()

@@ -13,7 +13,7 @@ import msgspec
 
 from node.features.editor.test_runs.planning.step_reads import StepReads, reads_of_step
 from node.language.analysis.references import ReferenceFinder
-from node.language.definition import InputSpec, LoadError, ValidationIssue
+from node.language.definition import ALWAYS_PORT, InputSpec, LoadError, ValidationIssue
 from node.language.graph import inputs_of
 from node.language.inputs import is_input_declaration, parse_inputs
 from node.language.loading import loader
@@ -220,7 +220,9 @@ class EditorWorkflow:
             return
         handle = handle if handle is not None else self.field(edge, "condition")
         handle = handle if type(handle) is str else None
-        if self.level == 2 and (not handle or (handle == "done" and self.is_loop(source))):
+        if self.level == 2 and (
+            handle in (None, "", ALWAYS_PORT) or (handle == "done" and self.is_loop(source))
+        ):
             handle = None
         edge_ref = EditorEdge(source, target, handle, index)
         self.incoming[target].append(edge_ref)
