@@ -71,10 +71,11 @@ def language_compiler(
 
 
 def _binder(definition: Definition) -> InputBinder:
-    def bind(given: bytes | None, unread: Collection[bytes] = ()) -> bytes | None:
+    def bind(given: bytes | None, unread: Collection[bytes] = (), is_stored: bool = False) -> bytes | None:
         values: dict[str, Value] | None = codec.decode(given) if given is not None else None
         try:
-            bound = bind_inputs(definition, values, [codec.decode(name) for name in unread] if unread else ())
+            names = [codec.decode(name) for name in unread] if unread else ()
+            bound = bind_inputs(definition, values, names, is_stored=is_stored)
         except LoadError as error:
             raise _to_client_error(error) from error
         return codec.encode(bound) if bound else None

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any, Final
+
+import msgspec
 
 from node.language.datetimes import is_date_time
 from node.language.definition import Definition, InputSpec, LoadError, ValidationIssue
+from node.language.input_names import misspelled_inputs
 from node.language.values import Bytes, Value, from_json, json_form, with_floats
 
 inputs_max: Final = 1000
@@ -60,6 +64,21 @@ def parse_inputs(data: Any) -> dict[str, InputSpec]:
     if problems:
         raise LoadError(f"{problems[0].path}: {problems[0].message}", problems)
     return specs
+
+
+class _InputsOfPayload(msgspec.Struct):
+    language: Any = 1
+    inputs: Any = None
+
+
+@lru_cache(64)
+def declared_inputs_of(payload: bytes) -> Mapping[str, InputSpec]:
+    """Return the inputs that a stored definition declares, without compiling it."""
+    try:
+        tree = msgspec.json.decode(payload, type=_InputsOfPayload)
+        return parse_inputs(tree.inputs) if tree.language == 2 or is_input_declaration(tree.inputs) else {}
+    except (msgspec.DecodeError, LoadError):
+        return {}
 
 
 def read_field(
@@ -155,7 +174,7 @@ def describe_mismatch(spec: InputSpec, value: Value) -> str:
     confidential.
     """
     if not _fits(spec, value):
-        return f"must be of type {spec.type}, not {_kind_of(value)}"
+        return f"must be of type {spec.type}, not {kind_of(value)}"
     if spec.format == "date" and not _is_date(value):
         return "must be a date such as 2026-01-31"
     if spec.format == "datetime" and not is_date_time(value):
@@ -180,7 +199,8 @@ def _fits(spec: InputSpec, value: Value) -> bool:
     return not kinds or (isinstance(value, kinds) and (type(value) is not bool or bool in kinds))
 
 
-def _kind_of(value: Value) -> str:
+def kind_of(value: Value) -> str:
+    """Return the name of a value's type, as a declaration spells it."""
     return next((name for name in TYPES if name != "any" and _fits(InputSpec("", name), value)), "null")
 
 
@@ -202,15 +222,22 @@ def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[s
 
 
 def bind_inputs(
-    definition: Definition, given: Mapping[str, Value] | None, unread: Collection[str] = ()
+    definition: Definition,
+    given: Mapping[str, Value] | None,
+    unread: Collection[str] = (),
+    *,
+    is_stored: bool = False,
 ) -> dict[str, Value]:
     """Validate the inputs of an execution, and fill in defaults for the missing ones.
 
-    Undeclared inputs are allowed, and every entry becomes a context constant. For the inputs in `unread`, only the type
-    is known and checked. Raises `InputsInvalid` with every problem.
+    An undeclared input is allowed unless it resembles an omitted one. Inputs that an execution already has
+    (`is_stored`) are exempt from that rule. For the inputs in `unread`, only the type is known and checked. Raises
+    `InputsInvalid` with every problem.
     """
     bound = convert_for_language_version(definition.level, dict(given) if given else {})
     problems: list[ValidationIssue] = []
+    if not is_stored and definition.inputs and not bound.keys() <= definition.inputs.keys():
+        problems = misspelled_inputs(definition.inputs, bound)
     for spec in definition.inputs.values():
         if spec.name in bound:
             value = bound[spec.name]
@@ -222,7 +249,7 @@ def bind_inputs(
                 problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} {mismatch}"))
         elif spec.has_default:
             bound[spec.name] = spec.default
-        elif spec.required:
+        elif spec.required and all(each.path != f"inputs.{spec.name}" for each in problems):
             problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} is required"))
     if problems:
         raise InputsInvalid(problems)

@@ -12,25 +12,25 @@ from node.values.references import fields_of, object_of
 class InputBinder(Protocol):
     """Validates encoded inputs and returns them with their defaults applied.
 
-    `unread` has the encoded names of the inputs whose values are only placeholders of the right type.
+    `unread` has the encoded names of the inputs whose values are only placeholders of the right type. `is_stored`
+    means that an execution already has these inputs, so their names are not checked for misspellings.
     """
 
-    def __call__(self, given: bytes | None, unread: Collection[bytes] = (), /) -> bytes | None: ...
+    def __call__(
+        self, given: bytes | None, unread: Collection[bytes] = (), is_stored: bool = False, /
+    ) -> bytes | None: ...
 
 
-def bind_opaque_inputs(bind: InputBinder, given: bytes | None) -> bytes | None:
+def bind_opaque_inputs(bind: InputBinder, given: bytes | None, *, is_stored: bool = False) -> bytes | None:
     """Call `bind(given)` with a placeholder of the same type for each referenced or encrypted value.
 
     The result has the original values again. Raises ReferenceInvalid, and any error that `bind` raises.
     """
-    if given is None or not is_opaque(given):
-        return bind(given)
-    fields = fields_of(given)
-    if fields is None:
-        return bind(given)
+    if given is None or not is_opaque(given) or (fields := fields_of(given)) is None:
+        return bind(given, (), is_stored)
     opaque = {key: value for key, value in fields if is_opaque(value)}
     blanked = object_of([(key, blank_opaque_values(value)) for key, value in fields])
-    bound = bind(blanked, opaque)
+    bound = bind(blanked, opaque, is_stored)
     if bound is None or bound == blanked:
         return object_of(fields)
     return object_of([(key, opaque.get(key, value)) for key, value in fields_of(bound) or ()])

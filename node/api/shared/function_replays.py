@@ -209,7 +209,7 @@ def _request(
         given, turn_input = codec.decode(stored if keys is None else keys.decrypt(stored))
         registry = placeholder_step_types(parse_definition_json(payload))
         definition = load(payload, registry=registry, for_others=True, packages=packages)
-        inputs = bind_inputs(definition, given)
+        inputs = bind_inputs(definition, given, is_stored=True)
     except DecryptionFailed as error:
         raise Unavailable(f"a value cannot be read: {error}") from None
     except LoadError as error:

@@ -456,7 +456,7 @@ class _SegmentRun:
         try:
             if not self.plan.definition.inputs:
                 return convert_for_language_version(self.plan.level, dict(given or {}))
-            return bind_inputs(self.plan.definition, given)
+            return bind_inputs(self.plan.definition, given, is_stored=True)
         except LoadError as error:
             raise _WalkAborted(StepError(error.code, error.text, None, retryable=False)) from error
 

@@ -34,15 +34,17 @@ from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import StoredDefinition
-from node.feature_levels import LABELS_LEVEL, LEVEL_0_23
+from node.feature_levels import LABELS_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.language import codec
+from node.language.input_names import misspelled_inputs
+from node.language.inputs import declared_inputs_of
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.control import DETACHED
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
 from node.values.policy_keys import KEYS_NEEDED, compute_keys_or_shared, compute_routing_key
-from node.values.references import fields_of
+from node.values.references import fields_of, text_of_element
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
 _INPUTS: Final = b"\xa6inputs"
@@ -147,6 +149,8 @@ def _accept_child(
         text = f"execution {child_id} exists already"
         return "conflict", text, True
     definition = state.definitions[version.plan]
+    if context is not None and state.level >= LEVEL_0_24 and (typo := _misspelled_input(definition, context)):
+        return "inputs_invalid", f"workflow {workflow_id} was not started: {typo}", False
     expressions = definition.program.keys
     protection = state.extensions.only(ValueProtection)
     required = protection.child_requirements(t, x, workflow_id, pin, definition.plan)
@@ -213,6 +217,13 @@ def _accept_child(
     if x.saga is not None:  # The child must wait for its own children, so that compensations run in order.
         child.saga = child.saga or Saga()
     return child_id
+
+
+def _misspelled_input(definition: StoredDefinition, context: bytes) -> str:
+    """Return the error for a misspelled input of a new child, or "". The child's tasks make the other checks."""
+    declared = declared_inputs_of(definition.payload)
+    names = [text_of_element(name) or "" for name, _ in fields_of(context) or ()] if declared else []
+    return next((each.message for each in misspelled_inputs(declared, dict.fromkeys(names))), "")
 
 
 def _give_cleanup_to_ancestors(t: Transition, x: Execution) -> None:

@@ -507,7 +507,7 @@ def _bind_inputs_leniently(plan: Plan | None, given: dict[str, Value]) -> dict[s
     if plan is None:
         return given
     try:
-        return bind_inputs(plan.definition, given)
+        return bind_inputs(plan.definition, given, is_stored=True)
     except LoadError:  # a number is masked, or the inputs are invalid and fail the first step
         defaults = {name: spec.default for name, spec in plan.definition.inputs.items() if spec.has_default}
         return defaults | convert_for_language_version(plan.level, dict(given))

@@ -330,7 +330,7 @@ async def _bind_inputs(
     coordinator: Coordinator, origin: Execution, target: _Target, given: bytes | None
 ) -> tuple[bytes | None, tuple[StateUse, ...]]:
     """Return the inputs with their defaults (None to keep the original ones), and the steps' uses of shared state."""
-    program, compiled = target.program, target.compiled
+    program, compiled, is_stored = target.program, target.compiled, given is None
     if compiled is not None and given is None:
         given = origin.context or (b"\x80" if compiled.bind is not None else None)
     if compiled is None:
@@ -341,7 +341,7 @@ async def _bind_inputs(
         )
     try:
         if given is not None and compiled.bind is not None:
-            given = bind_opaque_inputs(compiled.bind, given)
+            given = bind_opaque_inputs(compiled.bind, given, is_stored=is_stored)
     except ReferenceInvalid as error:
         raise RequestInvalid(f"the inputs are not a valid value: {error}", status=400) from None
     return given, compiled.state_uses

@@ -63,7 +63,8 @@ def _defaults(bind: InputBinder | None, context: bytes | None) -> list[tuple[byt
         return []
     try:
         known = dict(_fields(context))
-        return [field for field in _fields(bind_opaque_inputs(bind, context)) if field[0] not in known]
+        bound = bind_opaque_inputs(bind, context, is_stored=True)
+        return [field for field in _fields(bound) if field[0] not in known]
     except ThaiyyalError as error:
         raise CannotMigrate("inputs", "", error.message) from None
     except (ReferenceInvalid, CodecError):

@@ -28,6 +28,7 @@ from node.features.workflows.validation.locations import PartialWorkflow, Valida
 from node.features.workflows.validation.obstacles import ObstacleChecker
 from node.features.workflows.validation.queries import ClusterReadiness, GetClusterReadiness
 from node.language.definition import Definition
+from node.language.input_names import misspelled_inputs
 from node.language.inputs import describe_mismatch
 from node.language.plan import Plan
 from node.language.policies.node_labels import placeholder_step_type
@@ -262,6 +263,8 @@ def _input_findings(path: str, given: Any, name: str, child: Definition) -> Iter
     """
     if not isinstance(given, dict):
         return
+    for typo in misspelled_inputs(child.inputs, given):
+        yield ValidationFinding(path, f"for {name}, {typo.message}", "inputs_invalid")
     for spec in child.inputs.values():
         value = given.get(spec.name)
         if spec.name not in given and spec.required and not spec.has_default:

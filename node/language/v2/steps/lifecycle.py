@@ -40,7 +40,7 @@ def with_checked_inputs(restart: StepType, definition: Definition) -> StepType:
     def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         given: Value = restart.run(step, inputs, state, services)
         try:
-            return bind_inputs(definition, given)
+            return bind_inputs(definition, given, is_stored=given.keys() <= state.inputs.keys())
         except LoadError as error:
             raise StepFailed(f"restart: {error.text}", code=error.code, retryable=False) from None
 

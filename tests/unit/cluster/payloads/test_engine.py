@@ -153,7 +153,7 @@ def test_declared_inputs_are_type_checked_and_stay_references() -> None:
     )
     seen: list[Any] = []
 
-    def bind(data: bytes | None, unread: Any = ()) -> bytes | None:
+    def bind(data: bytes | None, unread: Any = (), is_stored: bool = False) -> bytes | None:
         assert data is not None
         assert [codec.decode(name) for name in unread] == ["text", "list"]
         seen.append(codec.decode(data))
@@ -164,7 +164,7 @@ def test_declared_inputs_are_type_checked_and_stay_references() -> None:
     assert bound is not None
     assert find_references(bound) == [text, items]
     assert codec.decode(with_json_references(bound))["more"] == "default"
-    assert bind_opaque_inputs(lambda data: data, None) is None
+    assert bind_opaque_inputs(lambda data, *_: data, None) is None
     assert bind_opaque_inputs(lambda *_: None, given) == given
 
 
