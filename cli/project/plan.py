@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from graphlib import CycleError, TopologicalSorter
@@ -36,14 +35,14 @@ from node.errors import RequestInvalid
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import is_secret_field, merge_fields
 from node.features.triggers.definition import definition_of, with_interval_start
+from node.features.triggers.input_mapping import find_mapping_problems
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import check_has_future_time
 from node.features.triggers.run_requests import render_inputs, schedule_variables
 from node.features.triggers.webhooks.definition import from_schedule
 from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
-from node.language.definition import LoadError
-from node.language.inputs import describe_mismatch, parse_inputs
+from node.language.inputs import declared_inputs_of
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
@@ -330,12 +329,14 @@ class _ProjectPlanner:
                 problems.append(("calendar", f"there is no calendar {body.calendar}; add it to calendars/"))
             for other in sorted(set(body.after) - existing.keys() - self._files.schedules.keys()):
                 problems.append(("after", f"there is no schedule {other}; add it to schedules/"))
-            problems = problems or await self._start_problems(name, file.content, options)
+            problems = problems or await self._start_problems(file.content)
             revision = old.revision if old else 0
             send = partial(self._client.schedules.put, name, file.content.body, if_revision=revision)
             shown = from_schedule if file.content.kind == "webhook" else dict
             _set_change(item, shown(old.definition) if old else None, shown(wanted), send)
             item.obstacles = await self._schedule_obstacles(name, file, old)
+        if not problems and (item.send is not None or self._changes_workflow(body.workflow)):
+            problems = await self._input_problems(name, file.content, options)
         if not self._reject(item.title, [file.describe(*each) for each in problems]):
             self._plan.after.append(item)
 
@@ -345,11 +346,12 @@ class _ProjectPlanner:
         if id not in remaining and id not in self._files.workflows.invalid:
             yield key, f"there is no workflow {id}; the workflows are: {abbreviate_list(remaining) or 'none'}"
 
-    async def _start_problems(
-        self, name: str, content: ScheduleContent, options: FolderSyncOptions
-    ) -> list[tuple[str, str]]:
-        """Check a schedule's trigger, times and inputs, as the leader does when the schedule is saved."""
-        definition, now = content.definition, clocks.wall()
+    def _changes_workflow(self, id: str) -> bool:
+        return any(item.id == id and item.action == "register" for item in self._plan.workflows)
+
+    async def _start_problems(self, content: ScheduleContent) -> list[tuple[str, str]]:
+        """Check a schedule's trigger and times, as the leader does when the schedule is saved."""
+        definition = content.definition
         if (subscription := definition.subscription) is not None:
             path = f"when.{subscription.type}"
             if (package := await self._packages.description_for("triggers", subscription.type)) is None:
@@ -364,19 +366,29 @@ class _ProjectPlanner:
                 text = f"there is no connection {subscription.connection} of type {trigger.connection}"
                 problems.append((f"{path}.connection", f"{text}; add it to {self._config.file}"))
             return problems
-        if definition.rule is None:
-            return []
         try:
-            check_has_future_time(definition.rule, now)
-            encoded = render_inputs(content.inputs, schedule_variables(name, definition, now, now))
+            if definition.rule is not None:
+                check_has_future_time(definition.rule, clocks.wall())
         except WhenInvalid as error:
             return [(error.path, str(error))]
+        return []
+
+    async def _input_problems(
+        self, name: str, content: ScheduleContent, options: FolderSyncOptions
+    ) -> list[tuple[str, str]]:
+        """Check a schedule's inputs against the workflow that it will start."""
+        definition, inputs, now = content.definition, content.inputs, clocks.wall()
+        try:
+            if definition.rule is not None:
+                inputs = render_inputs(inputs, schedule_variables(name, definition, now, now)) or b""
         except RequestInvalid as error:
             return [("inputs", error.message)]
         workflow = next(item for item in self._plan.workflows if item.id == definition.body.workflow)
         if definition.body.version is None and workflow.file is not None and not options.hold:
             tree = workflow.file.tree
         elif workflow.registered is None:
+            if definition.rule is None:
+                return []
             return [
                 (
                     "workflow",
@@ -391,7 +403,12 @@ class _ProjectPlanner:
                     raise
                 return [("version", refusal.detail)]
             tree = payload_tree(pinned.payload)
-        return list(_input_problems(tree, codec.decode(encoded) if encoded else {}))
+        given = codec.decode(inputs) if inputs else {}
+        found = find_mapping_problems(definition, inputs, declared_inputs_of(as_json(tree).encode()))
+        return [
+            (path if path.removeprefix("inputs.") in given else "inputs" if given else "workflow", message)
+            for path, message in ((each.path, each.message) for each in found)
+        ]
 
     async def _schedule_obstacles(
         self, name: str, file: ResourceFile[ScheduleContent], old: Schedule | None
@@ -522,13 +539,3 @@ def _connections_in(tree: Tree) -> Iterator[str]:
         for key in ("connection", "client") if isinstance(part, dict) else ():
             if isinstance(name := part.get(key), str):
                 yield name
-
-
-def _input_problems(workflow: Tree, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    with suppress(LoadError):  # In language version 1, `inputs` can be any data.
-        for name, spec in parse_inputs(json.decode(as_json(workflow.get("inputs", {})))).items():
-            if name not in given:
-                if spec.required and not spec.has_default:
-                    yield "inputs" if given else "workflow", f"the workflow needs the input {name}"
-            elif given[name] is not None and (mismatch := describe_mismatch(spec, given[name])):
-                yield f"inputs.{name}", mismatch

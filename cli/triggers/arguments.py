@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, TypeVar
 
 import click
@@ -103,11 +103,14 @@ def full_url(url: str, addresses: list[str]) -> str:
     return addresses[0] + url if url.startswith("/") else url
 
 
-async def start_problem(client: Client, definition: Mapping[str, Any], inputs: Iterable[str] | None) -> str:
-    """Return why a trigger could not start its workflow now, or "" if no problem is known.
+async def start_problem(client: Client, definition: Mapping[str, Any]) -> str:
+    """Return why a schedule or webhook could not start its workflow now, or "" if no problem is known.
 
-    `inputs` are the names of the inputs that the trigger gives, or None if they are unknown.
+    The node refuses such a trigger, but its workflow may have changed since.
     """
+    from node.features.triggers.input_mapping import is_explicit_mapping
+    from node.language import codec
+
     id, version = definition["workflow"], definition.get("version")
     try:
         workflow = await client.get_workflow(id, version=version)
@@ -115,5 +118,9 @@ async def start_problem(client: Client, definition: Mapping[str, Any], inputs: I
         return refusal.detail if refusal.code == "not_found" else ""
     if "signal" in definition and not definition["signal"].get("start"):
         return ""
-    missing = missing_inputs(workflow.payload, inputs) if inputs is not None else []
+    when, inputs = definition.get("when", {"hook": True}), definition.get("inputs")
+    is_timed = not when.keys().isdisjoint(("cron", "every", "at"))
+    if not is_timed and (inputs is None or not is_explicit_mapping(codec.encode(inputs))):
+        return ""  # The sender can supply any input.
+    missing = missing_inputs(workflow.payload, [*(inputs or ()), *(["request"] if "hook" in when else [])])
     return f"{id} is missing required inputs: {', '.join(missing)}" if missing else ""

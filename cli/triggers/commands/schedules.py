@@ -161,7 +161,7 @@ def put_command(
         if pairs and workflow is not None:
             definition["inputs"] = await apply_registered_types(client, workflow, None, pairs)
         made = await client.schedules.put(name, definition, if_revision=if_revision, positions=positions)
-        return await wait_for_trigger(client, made), await _start_problem(client, made.definition)
+        return await wait_for_trigger(client, made), await start_problem(client, made.definition)
 
     try:
         if dry_run and source is not None:
@@ -205,11 +205,6 @@ def put_command(
             else "POST to this URL; anyone who knows it can start the workflow:"
         )
         click.echo(full_url(schedule.address, addresses))
-
-
-async def _start_problem(client: Client, definition: Mapping[str, Any]) -> str:
-    is_from_messages = "inputs" not in definition and any("." in name for name in definition["when"])
-    return await start_problem(client, definition, None if is_from_messages else definition.get("inputs", {}))
 
 
 def _read(name: str, file: str) -> WorkflowSource:
@@ -311,7 +306,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 
     async def request(client: Client) -> tuple[Schedule, str]:
         found = await client.schedules.get(name)
-        return found, await _start_problem(client, found.definition)
+        return found, await start_problem(client, found.definition)
 
     schedule, why_not = call_with_advice(addresses, request)
     if as_json:

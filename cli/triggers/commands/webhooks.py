@@ -72,7 +72,7 @@ command = CommandGroup()
     metavar="NAME=VALUE",
     multiple=True,
     callback=parse_pairs,
-    help="A workflow input, such as id='{{ request.body.id }}'.  [default: the request, as inputs.request]",
+    help="A workflow input, such as id='{{ request.body.id }}'.  [default: the body's fields]",
 )
 @click.option(
     "--signature",
@@ -170,7 +170,7 @@ def set_command(
             else await _unchanged_revision(client, name, definition, if_revision)
         )
         webhook = await client.webhooks.put(name, definition, if_revision=revision)
-        return webhook, await _start_problem(client, webhook)
+        return webhook, await start_problem(client, webhook.definition)
 
     try:
         webhook, problem = call_with_advice(addresses, request)
@@ -212,10 +212,6 @@ async def _unchanged_revision(
     if "secret" in old.definition:
         definition.setdefault("secret", old.definition["secret"])
     return old.revision if if_revision is None else if_revision
-
-
-async def _start_problem(client: Client, webhook: Webhook) -> str:
-    return await start_problem(client, webhook.definition, webhook.definition.get("inputs", ["request"]))
 
 
 def _workflow_of(webhook: Webhook) -> str:
@@ -293,7 +289,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 
     async def request(client: Client) -> tuple[Webhook, str]:
         webhook = await client.webhooks.get(name)
-        return webhook, await _start_problem(client, webhook)
+        return webhook, await start_problem(client, webhook.definition)
 
     webhook, problem = call_with_advice(addresses, request)
     if not as_json:

@@ -8,16 +8,21 @@ from typing import TYPE_CHECKING, Final
 from msgspec import json as msgspec_json
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.state import State
+from node.coordinator.interface.state import State, StoredDefinition
+from node.feature_levels import LEVEL_0_24
 from node.features.triggers.definition import ScheduleDefinition, definition_of
+from node.features.triggers.input_mapping import DeclaredInputs, type_of
 from node.features.triggers.planner import Timetable
 from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar
 from node.features.triggers.recurrence.clock_changes import TZDATA_VERSION
 from node.features.triggers.recurrence.rules import RecurrenceRule
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.rows import CALENDARS, Key, Schedule, decode_log_entry, log_owner_of
+from node.language.inputs import declared_inputs_of
 from node.language.messages import ControlPlan
 from node.tenants import key_of
+from node.values.classified_format import merge_classes
+from node.values.classified_inputs import classes_in
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
@@ -49,11 +54,34 @@ def _calendar(text: bytes) -> BusinessCalendar:
     return parse_calendar(msgspec_json.decode(text))
 
 
-def possible_plans(state: State, tenant: str, workflow_id: str, version: VersionPin) -> list[ControlPlan]:
-    """Return the plans that a start of the workflow may use. During a canary release, there are two."""
+def possible_definitions(
+    state: State, tenant: str, workflow_id: str, version: VersionPin
+) -> list[StoredDefinition]:
+    """Return the definitions that a start of the workflow may use. During a canary release, there are two."""
     workflow = state.workflows.get(key_of(tenant, workflow_id))
     versions = (workflow.versions_for(version) or [workflow.current]) if workflow is not None else []
-    return [state.definitions[each.plan].plan for each in versions]
+    return [state.definitions[each.plan] for each in versions]
+
+
+def possible_plans(state: State, tenant: str, workflow_id: str, version: VersionPin) -> list[ControlPlan]:
+    """Return the plans of the `possible_definitions`."""
+    return [each.plan for each in possible_definitions(state, tenant, workflow_id, version)]
+
+
+def declared_inputs(state: State, tenant: str, definition: bytes) -> DeclaredInputs | None:
+    """Return the inputs of a trigger's workflow, or None while some nodes could not fill them."""
+    if state.level < LEVEL_0_24:
+        return None
+    body = definition_of(definition).body
+    stored = possible_definitions(state, tenant, body.workflow, body.version)
+    found = [
+        classified_data(state).classification_of(state, tenant, body.workflow, each.plan) for each in stored
+    ]
+    return DeclaredInputs(
+        {name: type_of(spec) for each in stored for name, spec in declared_inputs_of(each.payload).items()},
+        merge_classes(*[classes for each in found if each for classes in each.inputs.values()]),
+        classes_in(*found),
+    )
 
 
 def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, version: VersionPin) -> bool:

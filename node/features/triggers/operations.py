@@ -17,12 +17,12 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
 from node.authorization.permissions import Permission, permits
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import ScheduleBody, definition_of
 from node.features.triggers.deliveries.queries import GetDelivery
 from node.features.triggers.message_triggers.api import build_replay_request
 from node.features.triggers.message_triggers.validation import PositionPolicy
-from node.features.triggers.queries import ListSchedules, PlanManualRun, PutSchedule
+from node.features.triggers.queries import CheckScheduleInputs, ListSchedules, PlanManualRun, PutSchedule
 from node.features.triggers.rows import RunClaim
 from node.features.triggers.run_requests import run_request
 from node.features.triggers.validation import validate_schedule
@@ -60,6 +60,8 @@ async def save_schedule(
     """Validate and save the schedule that the request's path names."""
     name = validated_name(call)
     text, inputs = await validate_schedule(call, name, body)
+    if call.node.level() >= LEVEL_0_24:
+        await call.call_leader(CheckScheduleInputs(call.caller.tenant, text, inputs or b""))
     token = codec.encode(token_hex(16)) if "hook" in body.when else None
     return await call.call_leader(
         PutSchedule(call.caller.tenant, name, text, inputs, if_revision, token, positions, only_webhook)
@@ -112,6 +114,7 @@ async def start_manual_run(
             event=codec.decode(await call.call_leader(GetDelivery(tenant, name, delivery)))
             if delivery is not None
             else None,
+            declared=plan.declared,
             key=key_as_sent(call, key),
             by=call.caller,
         )

@@ -44,8 +44,15 @@ from node.features.triggers.deliveries.queries import (
 from node.features.triggers.failure_handlers.queries import GetFailureHandler as GetFailureHandler
 from node.features.triggers.failure_handlers.queries import PutFailureHandler as PutFailureHandler
 from node.features.triggers.field_errors import invalid_field
+from node.features.triggers.input_mapping import DeclaredInputs, find_mapping_problems, inputs_error
 from node.features.triggers.listeners.queries import CaptureTestCall, GetTestCall, OpenTestListener
-from node.features.triggers.lookups import is_workflow_classified, load_timetable, previous_scheduled_time
+from node.features.triggers.lookups import (
+    declared_inputs,
+    is_workflow_classified,
+    load_timetable,
+    possible_definitions,
+    previous_scheduled_time,
+)
 from node.features.triggers.message_triggers.queries import (
     AdvanceLedger,
     GetConsumerConfig,
@@ -102,6 +109,7 @@ from node.features.triggers.views import (
     visible_schedules,
 )
 from node.features.triggers.webhooks.queries import ListDeliveries
+from node.language.inputs import declared_inputs_of
 from node.pages import Page
 from node.tenants import key_of
 from node.values.encrypted_format import ENCRYPTED_MARKER
@@ -255,6 +263,7 @@ class ManualRunPlan(Struct, frozen=True, array_like=True):
     inputs: Value | None
     time: float
     since: float
+    declared: DeclaredInputs | None = None
 
 
 class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
@@ -279,9 +288,9 @@ class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
         if self.time is not None and row is not None:  # It was scheduled, possibly by an earlier rule.
             return ManualRunPlan(schedule.definition, inputs, self.time, row.since)
         if self.time is None or definition.rule is None:
-            return ManualRunPlan(
-                schedule.definition, inputs, now, SCHEDULE_PROGRESS.of(leader.state)[key].since
-            )
+            since = SCHEDULE_PROGRESS.of(leader.state)[key].since
+            declared = declared_inputs(leader.state, self.tenant, schedule.definition)
+            return ManualRunPlan(schedule.definition, inputs, now, since, declared)
         due = definition.rule.after(watermark_at(self.time - 60.0, definition.zone))
         while due is not None and due[1] < self.time:
             due = definition.rule.after(due[0])
@@ -318,6 +327,35 @@ class GetScheduleLog(Query[ScheduleLogPage], frozen=True, tag=4):
         return ScheduleLogPage(
             [rows[number] for number in numbers], numbers[-1] if len(rows) > limit else None
         )
+
+
+class CheckScheduleInputs(Query[None], frozen=True, tag=17):
+    """Raises `RequestInvalid` if a trigger could never start its workflow. It needs feature level 21.
+
+    `PutSchedule` cannot make this check, because it may get the inputs encrypted. They are not stored here.
+    """
+
+    method = "engine.schedules"
+    allowed_callers = "any node"
+    tenant: str
+    definition: Plain
+    inputs: Plain
+
+    async def execute(self, leader: Coordinator) -> None:
+        definition = read_definition(with_interval_start(self.definition, leader.consensus_wall_time()))
+        id, version = definition.body.workflow, definition.body.version
+        workflow = leader.state.workflows.get(key_of(self.tenant, id))
+        if (
+            workflow is None
+            or not workflow.versions_for(version)
+            or not leader.authorizer.may_read(workflow_of(id))
+        ):
+            return  # `PutSchedule` reports it.
+        for each in possible_definitions(leader.state, self.tenant, id, version):
+            if problems := list(
+                find_mapping_problems(definition, self.inputs, declared_inputs_of(each.payload))
+            ):
+                raise inputs_error(problems)
 
 
 class PutSchedule(Mutation[ScheduleView], frozen=True, tag=121):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -14,6 +15,7 @@ from node.coordinator.interface.executions import TriggerOrigin
 from node.coordinator.interface.views import KeyedSignal, StartOptions, StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.input_mapping import DeclaredInputs, MappedInputs, complete_inputs
 from node.features.triggers.rows import NAME, RunClaim
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
@@ -21,10 +23,15 @@ from node.language.v2.expressions.grammar import CompiledExpression, compile_exp
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.expressions.time_zones import with_offset, zone_of
+from node.language.values import Value
 from node.values.policy_keys import KEY_CHARS_MAX, why_invalid_business_key
 
+T = TypeVar("T")
 WORK_MAX: Final = 100_000
 """The evaluation budget (`ExpressionScope.work_left`) for all inputs of a run: about 0.1 s on the leader."""
+_UNKNOWN_REQUEST_FIELD: Final = re.compile(
+    r"""(?<![\w.'"/])request\.(?!(?:method|headers|query|body)\b)(\w+)"""
+)
 _encode_claim: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -45,6 +52,7 @@ def run_request(
     claim: RunClaim,
     deadline: float = 0.0,
     event: Any = None,
+    declared: DeclaredInputs | None = None,
     backfill_id: str = "",
     most: int = 0,
     priority: int | None = None,
@@ -78,12 +86,15 @@ def run_request(
         backfill_id,
         by=claim.by,
     )
-    given = render_inputs(inputs, schedule) if body.signal is None or body.signal.start else None
+    starts = body.signal is None or body.signal.start
+    mapped = map_inputs(definition, inputs, schedule, declared) if starts else MappedInputs(None)
+    given = mapped.inputs
     return StartRequest(
         execution_id=id or new_execution_id(),
         workflow_id=body.workflow,
         version=body.version,
         inputs=given,
+        extra_classification=mapped.classification,
         slot=evaluate_concurrency_key(concurrency.key, given, schedule, tenant)
         if concurrency.key is not None and not backfill_id
         else None,
@@ -159,20 +170,35 @@ def evaluate_delivery_id(text: str, request: dict[str, Any], all_headers: dict[s
         ) from None
 
 
+def map_inputs(
+    definition: ScheduleDefinition, inputs: bytes, schedule: dict[str, Any], declared: DeclaredInputs | None
+) -> MappedInputs:
+    """Return the inputs of a run, including those that its delivery or event fills. Raises `RequestInvalid`."""
+    if declared is None or "event" not in schedule:
+        return MappedInputs(render_inputs(inputs, schedule))
+    event = schedule["event"]
+    return _render(
+        inputs, schedule, lambda given: complete_inputs(definition, inputs, given, event, declared)
+    )
+
+
 def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
     """Return the inputs with their templates rendered, or None if there are none. Raises `RequestInvalid`."""
-    if not inputs:
-        return None
+    return _render(inputs, schedule, codec.encode) if inputs else None
+
+
+def _render(inputs: bytes, schedule: dict[str, Any], encode: Callable[[dict[str, Value]], T]) -> T:
     scope = ExpressionScope(_names(schedule))
     scope.work_left = WORK_MAX
     what = "the inputs of the schedule"
     try:
-        template = compile_template(codec.decode(inputs))  # Can fail if a newer release saved it.
+        mapping = codec.decode(inputs) if inputs else {}
+        template = compile_template(mapping)  # Can fail if a newer release saved it.
         if template is None:
-            return inputs
+            return encode(mapping)
         if any("request" in expression.names for expression in template.expressions):
             what = "the input mapping"
-        return codec.encode(template.fill(scope))
+        return encode(template.fill(scope))
     except (ExpressionError, codec.CodecError) as error:
         text = f"{what} cannot be evaluated: {error}"
         if ("'event'" in text or "'request'" in text) and "event" not in schedule:
@@ -218,6 +244,12 @@ def check_input_templates(inputs: bytes, *, is_webhook: bool) -> Sequence[Compil
                     None,
                     expression.text,
                 )
+        if (
+            is_webhook
+            and "request" in expression.names
+            and (found := _UNKNOWN_REQUEST_FIELD.search(expression.text))
+        ):
+            raise ExpressionError(f"a request has no field {found[1]!r}; use {hint}", None, expression.text)
         unknown = sorted(expression.names - known) + sorted(expression.nodes)
         if unknown:
             raise ExpressionError(

@@ -91,7 +91,7 @@ def test_a_batch_loses_no_delivery_to_the_overlap_rule_a_duplicate_or_a_pause(cl
     [id] = {each["execution_id"] for each in (*accepted, deliver(to, n=3))}
     assert ([each["repeated"] for each in accepted], status(cluster, id)) == ([False, False, True], "paused")
     admin_json(cluster, "POST", f"/v1/schedules/{to.name}/resume")
-    assert result(cluster, id)["batch"] == [{"n": 1}, {"n": 2}, {"n": 3}]
+    assert [each["n"] for each in result(cluster, id)["batch"]] == [1, 2, 3]
     assert [(each["what"], each["status"]) for each in log_of(cluster, to)] == [
         ("started", "completed"),
         ("joined", None),

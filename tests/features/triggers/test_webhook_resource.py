@@ -100,14 +100,15 @@ def status_of(cluster: Cluster, id: str) -> str:
 # ---- definitions -------------------------------------------------------------------------------------------
 
 
-def test_the_workflow_gets_the_request_unless_there_is_a_mapping(cluster: Cluster) -> None:
+def test_the_workflow_gets_the_request_also_with_a_mapping(cluster: Cluster) -> None:
     request = inputs_of(cluster, call(webhook(cluster).url + "?shop=7", {"id": 1}, {"X-Topic": "paid"}))[
         "request"
     ]
     assert (request["method"], request["query"], request["body"]) == ("POST", {"shop": "7"}, {"id": 1})
     assert request["headers"]["x-topic"] == "paid"
     mapped = webhook(cluster, inputs={"order": "{{ request.body.id }}"})
-    assert inputs_of(cluster, call(mapped.url, {"id": 1})) == {"order": 1}
+    inputs = inputs_of(cluster, call(mapped.url, {"id": 1}))
+    assert (inputs.pop("request")["body"], inputs) == ({"id": 1}, {"order": 1})
 
 
 def test_an_execution_that_waits_for_an_approval_blocks_no_later_delivery(cluster: Cluster) -> None:
@@ -457,14 +458,14 @@ def test_a_rejected_delivery_is_listed_and_can_be_sent_again_once_for_each_key(c
 
 def test_a_test_url_captures_one_request_and_starts_nothing(cluster: Cluster) -> None:
     to = webhook(cluster, inputs={"order": "{{ request.body.id }}"})
-    for body, inputs in (({}, "request"), ({"webhook": to.name}, "order")):
+    for body, inputs in (({}, ["request"]), ({"webhook": to.name}, ["order", "request"])):
         listener = admin_json(cluster, "POST", "/v1/webhook-tests", body)
         url, path = follower(cluster).address + listener["url"], f"/v1/webhook-tests/{listener['id']}"
         assert call(url, {"type": "url_verification", "challenge": "c"}).body == b"c"
         assert admin_json(cluster, "GET", path)["request"] is None
         assert [call(url, {"id": id}, {"Authorization": "x"}, "PUT").status for id in (1, 2)] == [200, 200]
         captured = admin_json(cluster, "GET", path)
-        assert (captured["request"]["body"], list(captured["inputs"])) == ({"id": 1}, [inputs])
+        assert (captured["request"]["body"], sorted(captured["inputs"])) == ({"id": 1}, inputs)
         assert "authorization" not in captured["request"]["headers"]
     assert call(url[:-1] + "x", {}).status == 404
     assert call(url, b" " * 300_000).status == 413

@@ -149,7 +149,7 @@ def run_imported(server: Shop, text: str, cases: list[Any]) -> list[Tree]:
     is_webhook = main["nodes"][0]["type"].endswith(".webhook")
     answers = []
     for case in cases:
-        inputs = {"body" if is_webhook else "items": case}
+        inputs = {"request": {"body": case}} if is_webhook else {"items": case}
         ran, requests = run(watched, inputs), server.taken()
         if ran.error:
             [failed] = {each.name for each in watched.constructs if ran.error.node in each.steps} or {

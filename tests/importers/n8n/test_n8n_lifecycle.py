@@ -71,14 +71,14 @@ def test_a_response_has_its_status_and_permitted_headers(status, shop):
     made = imported(
         line(respond(responseCode=status, responseHeaders={"entries": entries}), WAIT, start=HOOK)
     )
-    sent = run(made, {"body": {"shop": "north"}}).results["reply_send"]
+    sent = run(made, {"request": {"body": {"shop": "north"}}}).results["reply_send"]
     assert sent == {"status": 201, "headers": {"X-Shop": "north"}, "body": "ok"}
     assert "Set-Cookie" in report_entry(made, "Reply").how
 
 
 def test_a_response_without_items_is_not_sent():
     made = imported(line(when_paid(), respond(), start=HOOK))
-    assert "reply_send" not in run(made, {"body": {}}).results
+    assert "reply_send" not in run(made, {"request": {"body": {}}}).results
     assert report_entry(made, "Reply").verdict == "same"
 
 

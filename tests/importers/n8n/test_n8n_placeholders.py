@@ -89,7 +89,7 @@ def test_a_webhook_responds_with_the_result_of_a_placeholder():
     webhook = node("Hook", "webhook", 2, {"responseMode": "responseNode"})
     respond = node("Respond", "respondToWebhook", 1.1, {"respondWith": "jwt"})
     made = replaced(line(respond, start=webhook), respond="[{json: input[0].json.body}]")
-    assert run(made, {"body": {"a": 1}}).output == {"a": 1}
+    assert run(made, {"request": {"body": {"a": 1}}}).output == {"a": 1}
 
 
 @pytest.mark.parametrize("result", ['[{fruit: "pear"}]', '{json: {fruit: "pear"} }', "null"])

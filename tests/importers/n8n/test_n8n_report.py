@@ -174,7 +174,7 @@ def test_each_trigger_gives_a_workflow_and_a_webhook_responds_with_the_first_fin
     nodes = [node("Start", "manualTrigger"), webhook, edit("={{ $json.body?.who }}")]
     made = imported(graph(nodes, ("Start", "Edit"), ("Hook", "Edit")))
     assert run(made).output == [{"made": None}]
-    assert run(made, {"body": {"who": "Ann"}}, workflow="flow-hook").output == {"made": "Ann"}
+    assert run(made, {"request": {"body": {"who": "Ann"}}}, workflow="flow-hook").output == {"made": "Ann"}
     assert json.loads(made.files["flow-hook.schedule.json"])["when"] == {"hook": True, "answer": True}
 
 

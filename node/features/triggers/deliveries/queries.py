@@ -19,7 +19,8 @@ from node.feature_levels import LEVEL_0_23
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.privacy import has_personal_data, visible_part
-from node.features.triggers.lookups import possible_plans
+from node.features.triggers.input_mapping import DeclaredInputs
+from node.features.triggers.lookups import declared_inputs, possible_plans
 from node.features.triggers.rows import DELIVERIES, SCHEDULE_PROGRESS, DeliveryResponse, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.stored_deliveries import may_have_been_resent, without_request
@@ -52,6 +53,7 @@ class WebhookView(Struct, frozen=True, array_like=True):
     is_marked: bool = False  # If the workflow has classified data, deliveries are stored only in their runs.
     is_paused: bool = False
     may_respond: bool = False  # The workflow has a `respond` step.
+    declared: DeclaredInputs | None = None
 
 
 class GetWebhook(Query[WebhookView], frozen=True, tag=9):
@@ -83,6 +85,7 @@ class GetWebhook(Query[WebhookView], frozen=True, tag=9):
                 plan.responders
                 for plan in possible_plans(leader.state, self.tenant, schedule.workflow, body.version)
             ),
+            declared_inputs(leader.state, self.tenant, schedule.definition),
         )
 
 
@@ -97,6 +100,7 @@ class EventMatch(Struct, frozen=True, array_like=True):
     now: float
     is_seen: bool = True
     """Whether the sender may see the schedule. If not, the response omits it."""
+    declared: DeclaredInputs | None = None
 
 
 class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
@@ -122,8 +126,11 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
                     since = SCHEDULE_PROGRESS.of(leader.state)[self.tenant, name].since
                     inputs = schedule.inputs or None
                     is_visible = leader.authorizer.may_read(workflow_of(schedule.workflow))
+                    declared = declared_inputs(leader.state, self.tenant, schedule.definition)
                     found.append(
-                        EventMatch(number, name, schedule.definition, inputs, since, now, is_visible)
+                        EventMatch(
+                            number, name, schedule.definition, inputs, since, now, is_visible, declared
+                        )
                     )
             if len(found) > _STARTED_MAX:
                 text = f"these events would start more than {_STARTED_MAX} runs; send fewer at a time"

@@ -99,6 +99,7 @@ def start_request(
         claim=claim,
         deadline=found.now + definition.finish_within_s if definition.finish_within_s else 0.0,
         event=event,
+        declared=found.declared,
         key=f"{name}/{sha256(sent_id.encode('utf-8', 'replace')).hexdigest()[:40]}" if sent_id else None,
         by=by,
         id=id,

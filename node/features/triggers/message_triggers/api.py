@@ -134,7 +134,7 @@ async def dry_run(call: Call, body: DryRunBody) -> TriggerDryRun:
         check_message_triggers_supported(call)
     found = await call.call_leader(PeekMessages(*key, text, body.at or "", body.count))
     definition = definition_of(text)
-    builder = MessageStartBuilder(key, definition, inputs)
+    builder = MessageStartBuilder(key, definition, inputs, found.declared)
     builder.set_time(found.now)
     batch = definition.subscription.batch if definition.subscription is not None else 0
     items = []
@@ -182,7 +182,7 @@ async def build_replay_request(call: Call, plan: ManualRunPlan, execution_id: st
         raise ApiError(
             "not_found", f"execution {execution_id} could not store its message; see its error for the reason"
         )
-    builder = MessageStartBuilder(key, definition_of(plan.definition), plan.inputs)
+    builder = MessageStartBuilder(key, definition_of(plan.definition), plan.inputs, plan.declared)
     builder.set_time(plan.time)
     request = builder.request(new_execution_id(), event, RunClaim(None, None, by, execution_id))
     assert request.starter is not None

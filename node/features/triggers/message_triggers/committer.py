@@ -19,6 +19,7 @@ from node.features.triggers.message_triggers.assignment_task import ConsumerCont
 from node.features.triggers.message_triggers.ledger import LedgerStep, PlannedLedgerStep
 from node.features.triggers.message_triggers.queries import (
     AdvanceLedger,
+    GetConsumerConfig,
     GetReadSessionProgress,
     ReadSessionProgress,
 )
@@ -49,12 +50,14 @@ class LedgerCommitter:
         key: PartitionKey,
         builder: MessageStartBuilder,
         classification_query: GetInputClassification,
+        config_query: GetConsumerConfig,
     ) -> None:
         self._consumer_context = consumer_context
         self._key = key
         self._slice = slice_of(key)
         self._builder = builder
         self._classification_query = classification_query
+        self._config_query = config_query
         # Fetched lazily, at most once per call.
         self._classification_cache: list[WorkflowClassification | None] = []
         # step number -> (reason, whether its inputs are omitted)
@@ -193,6 +196,11 @@ class LedgerCommitter:
     async def _requests(self, steps: Sequence[PlannedLedgerStep]) -> list[StartRequest]:
         """Build start requests for the leading steps that have messages, up to the size limit."""
         builder, clock = self._builder, asyncio.get_running_loop().time
+        if builder.fills_inputs:  # A new version of the workflow may declare other inputs.
+            try:
+                builder.declared = (await self._consumer_context.call_leader(self._config_query)).declared
+            except Conflict:
+                raise ReadSessionSuperseded from None
         builder.set_time(self._consumer_context.cluster_time())
         requests: list[StartRequest] = []
         size, until = 0, clock() + _TIME_SLICE_S

@@ -13,7 +13,8 @@ from node.coordinator.interface.commands import MESSAGE_REFUSED
 from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, Unavailable
 from node.features.triggers.definition import definition_of
-from node.features.triggers.lookups import is_workflow_classified
+from node.features.triggers.input_mapping import DeclaredInputs
+from node.features.triggers.lookups import declared_inputs, is_workflow_classified
 from node.features.triggers.message_triggers import state as commands
 from node.features.triggers.message_triggers.flow_control import needs_flow_control
 from node.features.triggers.message_triggers.leader_state import (
@@ -50,6 +51,7 @@ class ConsumerConfig(Struct, frozen=True, array_like=True):
     trigger: MessageTrigger
     definition: Plain
     inputs: Value | None
+    declared: DeclaredInputs | None = None
 
 
 class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
@@ -66,7 +68,8 @@ class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
         if trigger is None or trigger.stamp != self.stamp:
             raise Conflict("the schedule was changed in the meantime")
         schedule = SCHEDULES.of(leader.state)[self.tenant, self.name]
-        return ConsumerConfig(trigger, schedule.definition, schedule.inputs or None)
+        declared = declared_inputs(leader.state, self.tenant, schedule.definition)
+        return ConsumerConfig(trigger, schedule.definition, schedule.inputs or None, declared)
 
 
 class ReadSessionProgress(Struct, frozen=True, array_like=True):
@@ -237,6 +240,7 @@ class PeekResult(Struct, frozen=True, array_like=True):
     now: float
     is_marked: bool
     messages: list[PeekedMessage]
+    declared: DeclaredInputs | None = None
 
 
 class PeekMessages(Query[PeekResult], frozen=True, tag=3):
@@ -275,7 +279,8 @@ class PeekMessages(Query[PeekResult], frozen=True, tag=3):
         peek = PeekRequest(self.tenant, self.definition, trigger.pin, known_as, positions, begin, self.count)
         node, messages = await _peek_on_node(leader, self.name, trigger, peek)
         is_classified = is_workflow_classified(leader, self.tenant, body.workflow, body.version)
-        return PeekResult(node, leader.consensus_wall_time(), is_classified, messages)
+        declared = declared_inputs(state, self.tenant, self.definition)
+        return PeekResult(node, leader.consensus_wall_time(), is_classified, messages, declared)
 
 
 class ValidateTriggerInputs(Query[str], frozen=True, tag=4):

@@ -70,7 +70,8 @@ class PartitionReader(AssignmentTask):
         consumer_context, (tenant, name, partition) = self._consumer_context, self._assignment
         assert partition is not None
         self._key = tenant, name, partition
-        config = await consumer_context.call_leader(GetConsumerConfig(tenant, name, self.stamp))
+        config_query = GetConsumerConfig(tenant, name, self.stamp)
+        config = await consumer_context.call_leader(config_query)
         definition, trigger = definition_of(config.definition), config.trigger
         subscription, body = definition.subscription, definition.body
         assert subscription is not None, "its stamp is that of a trigger"
@@ -91,6 +92,7 @@ class PartitionReader(AssignmentTask):
             self._key,
             builder,
             GetInputClassification(tenant, None, body.workflow, body.version),
+            config_query,
         )
         self._released = 0
         if ledger.left != self._leftover_keys or self._failures:

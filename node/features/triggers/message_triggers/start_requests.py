@@ -12,6 +12,12 @@ from node.coordinator.interface.tables import encode
 from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.input_mapping import (
+    DeclaredInputs,
+    MappedInputs,
+    complete_inputs,
+    is_explicit_mapping,
+)
 from node.features.triggers.rows import NAME, Key, RunClaim
 from node.features.triggers.run_requests import (
     WORK_MAX,
@@ -24,7 +30,7 @@ from node.language.messages import WorkflowClassification
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
 from node.language.values import Value
-from node.values.classified_inputs import classes_in
+from node.values.classified_inputs import classes_in, merge_classifications
 
 REJECTED_EVENT_INPUT: Final = "schedule_event"
 """The name of the input that holds a rejected message in its failed execution."""
@@ -34,8 +40,16 @@ _REASON_CHARS_MAX: Final = 500
 class MessageStartBuilder:
     """Builds the start requests of one schedule, and precomputes the parts that all messages share."""
 
-    def __init__(self, key: Key, definition: ScheduleDefinition, inputs: bytes | None) -> None:
+    def __init__(
+        self,
+        key: Key,
+        definition: ScheduleDefinition,
+        inputs: bytes | None,
+        declared: DeclaredInputs | None = None,
+    ) -> None:
         """Create a builder. `inputs` are the schedule's decrypted inputs."""
+        self.declared = declared
+        self.fills_inputs = not is_explicit_mapping(inputs or b"")
         self._key = key
         self._definition = definition
         self._inputs = inputs
@@ -72,12 +86,14 @@ class MessageStartBuilder:
         """Build the start request for an event. Raises `RequestInvalid`, whose message may quote the event."""
         schedule, key = {**self._variables, "event": event}, self._base_request.slot_of
         signal = self._definition.body.signal
-        inputs = self._render_inputs(schedule) if signal is None or signal.start else None
+        mapped = self._map_inputs(schedule) if signal is None or signal.start else MappedInputs(None)
+        inputs = mapped.inputs
         slot = evaluate_concurrency_key(key, inputs, schedule, self._key[0]) if key else None
         return replace(
             self._base_request,
             execution_id=id,
             inputs=inputs,
+            extra_classification=mapped.classification,
             slot=slot,
             claim=encode(claim),
             options=start_options(self._definition, schedule),
@@ -91,31 +107,37 @@ class MessageStartBuilder:
         The execution holds the rendered inputs and the event. The event gets all data classes of the workflow.
         """
         try:
-            rendered = codec.decode(self._render_inputs({**self._variables, "event": event}))
+            mapped = self._map_inputs({**self._variables, "event": event})
+            rendered = codec.decode(mapped.inputs) if mapped.inputs else {}
             inputs = codec.encode({**rendered, REJECTED_EVENT_INPUT: event})
         except (RequestInvalid, codec.CodecError):
-            inputs = _event_only_inputs(event)
+            mapped, inputs = MappedInputs(None), _event_only_inputs(event)
         classes = classes_in(classification)
+        of_event = WorkflowClassification(inputs={REJECTED_EVENT_INPUT: classes}) if classes else None
         return replace(
             self._base_request,
             execution_id=id,
             inputs=inputs,
             claim=encode(claim),
-            extra_classification=WorkflowClassification(inputs={REJECTED_EVENT_INPUT: classes})
-            if classes
-            else None,
+            extra_classification=merge_classifications(of_event, mapped.classification),
             refused=why[:_REASON_CHARS_MAX],
         )
 
-    def _render_inputs(self, schedule: dict[str, Any]) -> bytes:
+    def _map_inputs(self, schedule: dict[str, Any]) -> MappedInputs:
         """Render the inputs. If the schedule defines none, the fields of the message are the inputs."""
+        event = schedule["event"]
         try:
-            if self._template is None:
-                event = schedule["event"]
-                return self._inputs or codec.encode(event if isinstance(event, dict) else {"event": event})
-            scope = ExpressionScope({"schedule": schedule})
-            scope.work_left = WORK_MAX
-            return codec.encode(self._template.fill(scope))
+            if self._template is not None:
+                scope = ExpressionScope({"schedule": schedule})
+                scope.work_left = WORK_MAX
+                given = self._template.fill(scope)
+            elif self._inputs:
+                given = codec.decode(self._inputs)
+            else:
+                given = event if isinstance(event, dict) else {"event": event}
+            if self.declared is None or not self.fills_inputs:
+                return MappedInputs(codec.encode(given))
+            return complete_inputs(self._definition, self._inputs or b"", given, event, self.declared)
         except (ExpressionError, codec.CodecError) as error:
             raise RequestInvalid(f"the inputs of the schedule cannot be evaluated: {error}") from None
 

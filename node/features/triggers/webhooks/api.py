@@ -23,7 +23,7 @@ from node.authorization.permissions import Permission
 from node.errors import NotFound, RequestInvalid
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import ScheduleName, definition_of
-from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome
+from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome, GetWebhook
 from node.features.triggers.deliveries.redaction import redact_request
 from node.features.triggers.deliveries.replies import accepted_reply, result_reply, step_reply
 from node.features.triggers.deliveries.responses import AcceptedDelivery
@@ -38,7 +38,7 @@ from node.features.triggers.operations import (
     webhook_url,
 )
 from node.features.triggers.queries import DeleteSchedule, GetSchedule
-from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.features.triggers.run_requests import map_inputs, schedule_variables
 from node.features.triggers.views import ScheduleView
 from node.features.triggers.webhooks.definition import WebhookBody, to_schedule, with_webhook_path
 from node.features.triggers.webhooks.queries import DeliveryView, ListDeliveries
@@ -169,7 +169,7 @@ async def get_delivery(call: Call) -> DeliveryResponseBody:
         await call.node.vault.catch_up(call.caller.tenant)
         secrets = call.node.vault.secrets(call.caller.tenant, settings.secrets).values()
         event = codec.encode(redact_request(codec.decode(event), secrets))
-    request, inputs = _request_and_inputs(event, webhook, delivery.at)
+    request, inputs = await _request_and_inputs(call, event, webhook, delivery.at)
     return DeliveryResponseBody.of(
         delivery, await _sent_reply(call, delivery), request=request, inputs=inputs
     )
@@ -191,8 +191,8 @@ async def _sent_reply(call: Call, delivery: DeliveryView) -> Reply | None:
     return None
 
 
-def _request_and_inputs(
-    event: bytes | None, webhook: ScheduleView | None, time: float
+async def _request_and_inputs(
+    call: Call, event: bytes | None, webhook: ScheduleView | None, time: float
 ) -> tuple[Json | None, Json | None]:
     """Return a stored request as JSON, and the inputs that the webhook maps it to. They are None if that fails."""
     if event is None:
@@ -200,9 +200,11 @@ def _request_and_inputs(
     request = codec.decode(event)
     inputs: Any = {"request": request}
     if webhook is not None:
-        variables = schedule_variables(webhook.name, definition_of(webhook.definition), time, time)
+        definition = definition_of(webhook.definition)
+        variables = schedule_variables(webhook.name, definition, time, time) | {"event": request}
+        declared = (await call.call_leader(GetWebhook(call.caller.tenant, webhook.name))).declared
         try:
-            rendered = render_inputs(webhook.inputs or b"", variables | {"event": request})
+            rendered = map_inputs(definition, webhook.inputs or b"", variables, declared).inputs
             inputs = codec.decode(rendered) if rendered is not None else {}
         except RequestInvalid:
             inputs = None
@@ -259,5 +261,5 @@ async def get_test_call(call: Call) -> TestCallResponse:
 
 async def _test_call_response(call: Call, token: str, listener: Listener) -> TestCallResponse:
     webhook = await _webhook(call, listener.webhook) if listener.webhook and listener.event else None
-    request, inputs = _request_and_inputs(listener.event, webhook, clocks.wall())
+    request, inputs = await _request_and_inputs(call, listener.event, webhook, clocks.wall())
     return TestCallResponse(token, hook_url(call, LISTENER_NAME, token), listener.expires_at, request, inputs)

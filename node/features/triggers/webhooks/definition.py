@@ -25,10 +25,10 @@ from node.features.triggers.definition import (
     TriggerSignal,
     Turns,
 )
+from node.features.triggers.input_mapping import DEFAULT_WEBHOOK_INPUTS
 from node.features.triggers.webhooks.settings import ACCEPTED
 from thaiyyal.api.workflows.names import split_name
 
-_DEFAULT_INPUTS: Final = {"request": "{{ request }}"}
 _DEFAULT_CONCURRENCY: Final = {"max": UNLIMITED}
 _WHEN_FIELDS: Final = {
     "signature": "signed",
@@ -53,8 +53,9 @@ _WEBHOOK_FIELDS: Final = {stored: name for name, stored in _WHEN_FIELDS.items()}
 class WebhookBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `PUT /v1/webhooks/{name}`.
 
-    - `inputs` maps the request to the workflow's inputs, with templates such as `{{ request.body.id }}`. Without it,
-      the workflow gets `inputs.request` with `method`, `headers`, `query` and `body`.
+    - `inputs` maps the request to the workflow's inputs, with templates such as `{{ request.body.id }}`. Unless it
+      reads the request or is `{}`, the other declared inputs are filled from the body's fields of the same name. The
+      workflow also gets `inputs.request` with `method`, `headers`, `query` and `body`.
     - `methods` lists the allowed methods (default: POST), and `cors_origins` the origins whose pages may call.
     - `signature` is a provider's name or the description of a scheme, and `secret` names its secret. With
       `unsigned_get`, GET requests need no signature, so that the workflow can answer a provider's challenge.
@@ -108,7 +109,7 @@ def to_schedule(body: WebhookBody) -> ScheduleBody:
         body.workflow,
         when if status == ACCEPTED else when | {"status": status},
         body.version,
-        Raw(msgspec_json.encode(_DEFAULT_INPUTS)) if body.inputs is UNSET else body.inputs,
+        Raw(msgspec_json.encode(DEFAULT_WEBHOOK_INPUTS)) if body.inputs is UNSET else body.inputs,
         finish_within=body.finish_within,
         tell=body.failure_handler,
         pause_after=body.pause_after,
@@ -124,10 +125,10 @@ def to_schedule(body: WebhookBody) -> ScheduleBody:
 
 def from_schedule(schedule: Mapping[str, Any]) -> dict[str, Any]:
     """Return the JSON definition of a webhook, given that of its schedule."""
-    fields = {"inputs": {}, **schedule, "status": ACCEPTED, **schedule["when"]}
+    fields = {**schedule, "status": ACCEPTED, **schedule["when"]}
     fields["concurrency"] = {"max": 1, **schedule.get("concurrency", {})}
     defaults = {
-        "inputs": _DEFAULT_INPUTS,
+        "inputs": DEFAULT_WEBHOOK_INPUTS,
         "concurrency": _DEFAULT_CONCURRENCY,
         "status": _default_status(fields.get("signed")),
     }

@@ -74,6 +74,18 @@ def test_a_classified_webhook_stores_nothing_outside_the_execution_and_returns_m
     assert files_with(cluster, "plugh-strangers") == []
 
 
+@pytest.mark.parametrize("mapping", [{}, {"inputs": {"email": "{{ request.body.email }}"}}])
+def test_a_classified_input_is_not_readable_in_the_request(cluster, admin, mapping):
+    echo = flow(step("a", "expression", expression="inputs.request.body.email"), **CLASSIFICATION)
+    admin.register("filled", echo)
+    webhook = admin.send(
+        "PUT", "/v1/webhooks/filled", {"workflow": "filled", "wait_for_result": True, **mapping}
+    )
+    reply = send_request(Person(admin.node), f"POST {urlsplit(webhook['url']).path}", {"email": ANN})
+    assert reply.text.startswith("["), reply.text
+    assert files_with(cluster, "plugh-strangers") == []
+
+
 def test_a_failure_handler_gets_the_masked_error(admin):
     admin.register("told", flow(step("a", "expression", expression="inputs.reason")))
     fails = flow(step("a", "fail", message=EMAIL), **CLASSIFICATION)

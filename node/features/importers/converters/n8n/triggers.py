@@ -80,13 +80,15 @@ def webhook(builder: N8nNodeBuilder) -> list[ItemList]:
     )
     if options := parameter_group(parameters, "options"):
         builder.report_difference(f"these options are omitted: {', '.join(options)[:200]}")
-    builder.flow.tree["inputs"] = {name: {"type": "object", "default": {}} for name in ("headers", "query")}
-    builder.flow.tree["inputs"]["body"] = {"type": "any"}
-    inputs = {name: f"{{{{ schedule.event.{name} }}}}" for name in ("headers", "query", "body")}
+    # Every webhook supplies this input, so the workflow also works with one that the user creates.
+    builder.flow.tree["inputs"] = {
+        "request": {"type": "object", "default": {}, "title": "method, headers, query, body"}
+    }
     about = "A webhook starts the workflow."
-    definition = {"when": when, "inputs": inputs, **_OVERLAPPING}
+    definition = {"when": when, "inputs": {"request": "{{ request }}"}, **_OVERLAPPING}
     builder.flow.builder.require(builder.flow.schedule(definition, about, is_trigger=True))
-    json_of_item = "{headers: inputs.headers, params: {}, query: inputs.query, body: inputs.body ?? {} }"
+    headers, query, body = (f"{name}: inputs.request.{name} ?? {{}}" for name in ("headers", "query", "body"))
+    json_of_item = f"{{{headers}, params: {{}}, {query}, {body} }}"
     return [builder.add_expression(f"[{{json: {json_of_item} }}]")]
 
 
