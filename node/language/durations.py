@@ -113,3 +113,15 @@ def _decimal(count: int, unit: int) -> str:
     if not rest:
         return str(whole)
     return f"{whole}.{rest:0{len(str(unit)) - 1}d}".rstrip("0")
+
+
+def duration_s(value: object) -> float | None:
+    """Convert a number of seconds, or a string such as "1h30m" or "3d", to seconds. Return None if invalid."""
+    if type(value) is int or type(value) is float:
+        return float(value) if abs(value) < 2**53 else None
+    if type(value) is not str:
+        return None
+    try:
+        return parse_duration_or_days(value) / 1e9
+    except DurationInvalid:
+        return None

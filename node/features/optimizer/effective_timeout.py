@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from node.features.optimizer.outline import OutlineStep
+from node.language.durations import duration_s
 from node.language.steps.base import Settings
-from node.language.v2.shapes import duration_s
 
 NODE_TIMEOUT_S: Final = 300.0
 """The time limit of a task that has no timeout, unless the node's `task_wall_s_max` overrides it."""

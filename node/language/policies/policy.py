@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from node.language.durations import DurationInvalid, parse_duration_or_days
+from node.language.durations import DurationInvalid, duration_s, parse_duration_or_days
 from node.language.messages import (
     Concurrency,
     Fairness,
@@ -25,7 +25,6 @@ from node.language.policies.placement import PREFERRED
 from node.language.policies.regions import REGION, checked_region, regions_max
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
-from node.language.v2.shapes import duration_s
 from thaiyyal.api.workflows.names import split_name
 
 attempts_max: Final = 1_000_000

@@ -129,16 +129,6 @@ def _is_duration(value: Any) -> bool:
     return _duration_problem(value, 0.0, DURATION_S_MAX) is None
 
 
-def duration_s(value: Any) -> float | None:
-    """Convert a number of seconds, or a string such as "1h30m" or "3d", to seconds. Return None if invalid."""
-    if type(value) is not str:
-        return float(value) if _is_number(value) and abs(value) < _INTEGER_MAX else None
-    try:
-        return parse_duration_or_days(value) / 1e9
-    except DurationInvalid:
-        return None
-
-
 def _duration_problem(value: Any, least: float, most: float) -> str | None:
     """Return what is wrong with a duration, or None. The message quotes the value, which may come from a template."""
     if type(value) is str:

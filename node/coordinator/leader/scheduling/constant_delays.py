@@ -12,8 +12,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.flow_control.breakers import data_of_steps
 from node.coordinator.state.state import State, StoredDefinition
+from node.language.durations import duration_s
 from node.language.messages import SegmentResult, Usage, Wait
-from node.language.v2.shapes import duration_s
 
 
 def delay_report(state: State, ready: ReadyAttempt) -> c.Completed | None:

@@ -11,9 +11,9 @@ from typing import Any, Final
 from node.coordinator.interface.executions import Program, RateRule, SlotRule
 from node.coordinator.interface.scheduling import Labels, LaneClaim, labels_of
 from node.features.optimizer.outline import OutlineStep, WorkflowOutline
+from node.language.durations import duration_s
 from node.language.steps.base import Settings
 from node.language.v2.plan import ITEM
-from node.language.v2.shapes import duration_s
 
 LOOPS: Final = ("for_each", "while_loop")
 _DEFAULT_MAX_CONCURRENCY: Final = 10

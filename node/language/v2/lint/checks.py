@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from node.language.definition import ValidationIssue
+from node.language.durations import duration_s
 from node.language.plan import Plan, StepPlan
 from node.language.policies.policy import key_expressions_in, uses_item
 from node.language.v2.expressions import dates
@@ -15,7 +16,7 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.link_targets import signal_of
-from node.language.v2.shapes import StepShape, duration_s, has_template
+from node.language.v2.shapes import StepShape, has_template
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.approval_decisions import approver_requirements_of, has_too_few_approvers
 from node.language.v2.steps.approval_forms import REMIND

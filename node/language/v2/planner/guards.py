@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from node.language.definition import FlowEdge
+from node.language.durations import duration_s
 from node.language.messages import RetryPolicy, StepPolicy
 from node.language.steps.base import Step
 from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
-from node.language.v2.shapes import duration_s
 from node.language.v2.step_types import SHAPES
 
 

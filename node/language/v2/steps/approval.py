@@ -6,10 +6,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.language import codec
+from node.language.durations import duration_s
 from node.language.messages import ApprovalPrompt
 from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
 from node.language.v2.expressions.operators import scalar_text, to_plain_value
-from node.language.v2.shapes import duration_s, has_template, missing_unit_problem
+from node.language.v2.shapes import has_template, missing_unit_problem
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.approval_decisions import (
     CLAIMED_BY,

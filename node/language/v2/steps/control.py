@@ -13,11 +13,11 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from node.language.durations import duration_s
 from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
 from node.language.v2.expressions import dates
 from node.language.v2.expressions.operators import scalar_text, to_plain_value
 from node.language.v2.expressions.scope import ExpressionError
-from node.language.v2.shapes import duration_s
 from node.language.v2.steps.expression_steps import array_of, condition_holds, scope_of
 from node.language.values import Value, json_form
 

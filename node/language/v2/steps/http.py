@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from node.language.durations import duration_s
 from node.language.steps import uris
 from node.language.steps.base import (
     HttpFailed,
@@ -35,7 +36,6 @@ from node.language.steps.url_rules import (
 from node.language.v2.expressions.operators import scalar_text
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, secrets_of
 from node.language.v2.expressions.templates import compile_template
-from node.language.v2.shapes import duration_s
 from node.language.v2.steps.http_request_bodies import encode_request_body, encoded_fields
 from node.language.v2.steps.http_response_bodies import body_value, error_response, preview_body
 from node.language.values import Value

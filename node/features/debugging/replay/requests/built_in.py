@@ -12,9 +12,9 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from node.features.debugging.replay.requests.step_request import ExternalStepRequest
+from node.language.durations import duration_s
 from node.language.steps.base import Suspend
 from node.language.v2.expressions.operators import scalar_text
-from node.language.v2.shapes import duration_s
 from node.language.v2.steps.approval_decisions import approver_requirements_of
 from node.language.values import Value, time_rfc3339
 
