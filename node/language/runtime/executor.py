@@ -43,9 +43,9 @@ from node.language.plan import Plan, StepPlan, compile_plan
 from node.language.runtime.breakpoints import BreakpointEvaluator
 from node.language.runtime.input_digest import compute_input_digest
 from node.language.steps.base import RunState, Services, Suspend
-from node.language.v2.expressions.numeric_strings import log_warnings
 from node.language.v2.plan import ITEM, context_names
 from node.language.v2.steps.code import TURN, spawn_of_turn
+from node.language.v2.steps.control import first_index_of
 from node.language.v2.value_previews import preview_value
 from node.language.values import Value
 
@@ -128,14 +128,12 @@ def _walk(
             if step_type.wait is not None and step.index != resumed:
                 suspend = step_type.wait(step.step, inputs, state, services)
                 if suspend is not None:
-                    log_warnings(state.execution_id, step.id, state.warnings)
                     yield _Handover(step, inputs, suspend)
             if step_type.is_async:
                 value = yield _Handover(step, inputs, None)
             else:
                 value = step_type.run(step.step, inputs, state, services)
             if type(value) is Suspend:  # A loop requests another iteration.
-                log_warnings(state.execution_id, step.id, state.warnings)
                 yield _Handover(step, inputs, value)
             if after_step is not None:
                 value = after_step(step, value)
@@ -160,9 +158,6 @@ def _walk(
             )
             text = f"internal error in step type {step.type}: {type(error).__name__}: {error}"
             raise _WalkAborted(_step_error(step, StepFailed(text, code="internal"), state)) from error
-        finally:
-            if state.warnings:
-                log_warnings(state.execution_id, step.id, state.warnings)
         results[step.id] = value
 
 
@@ -541,10 +536,12 @@ class _SegmentRun:
 
     def _spawn(self, step: StepPlan, request: Mapping[str, Value]) -> Spawn:
         is_bare = self.task.level >= 3
+        # Nodes of release 0.23.0 give every iteration of a `while_loop` the index 0.
+        first = first_index_of(request) if self.task.level >= 21 else 0
         outer = {} if is_bare else {"outer": self.state.loop}
         items = [
             codec.encode({"item": item, "index": float(index), **outer})
-            for index, item in enumerate(request["items"])
+            for index, item in enumerate(request["items"], first)
         ]
         carry = codec.encode(request["carry"])
         # A loop that carries a value restarts from its first iteration.

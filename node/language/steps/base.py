@@ -353,7 +353,6 @@ class RunState:
         "results",
         "resumed",
         "variables",
-        "warnings",
     )
 
     def __init__(self, execution_id: str = "", idempotency_key: str = "") -> None:
@@ -373,7 +372,6 @@ class RunState:
         self.resumed: Value = None
         self.given: Mapping[str, Value] = {}  # mock results by step, in a test run
         self.loop: dict[str, Value] | None = None  # {item, index, outer} in a loop body (language version 2)
-        self.warnings: set[str] = set()  # The engine logs these messages when the current step ends.
 
     def set_context(self, name: str, value: Value, *, constant: bool) -> None:
         """Set `context.<name>`. A variable hides a constant of the same name, whichever is set first."""

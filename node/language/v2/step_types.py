@@ -16,7 +16,7 @@ from node.language.steps.base import Field, RunState, Services, Step, StepFailed
 from node.language.steps.registry import LEVEL1
 from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.operators import to_plain_value
-from node.language.v2.expressions.scope import ExpressionError, secrets_of
+from node.language.v2.expressions.scope import ExpressionError, secrets_of, tolerating_mistakes
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.formats import run_format, run_parse
 from node.language.v2.shapes import DataField as F
@@ -391,11 +391,15 @@ def _render_step(
     if services.filled_texts is not None and step.type in MESSAGE_TYPES:
         scope.texts = services.filled_texts[step.id] = {}
     try:
-        values = data.template.fill(scope)
+        if has_started:  # The wait may date from a release with fewer checks.
+            with tolerating_mistakes():
+                values = data.template.fill(scope)
+        else:
+            values = data.template.fill(scope)
     except ExpressionError as error:
         raise StepFailed(f"{step.type}: {error}", code="expression", retryable=False) from None
     fields = {**data, **values}
-    problem = rendered_data_problem(shape, fields, has_started=has_started)
+    problem = rendered_data_problem(shape, fields, written=data, has_started=has_started)
     if problem is not None:
         raise StepFailed(f"{step.type}: {problem}", code="invalid_data", retryable=False)
     return Step(step.id, step.type, fields, step.raw, step.policy, step.index)

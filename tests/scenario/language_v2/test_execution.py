@@ -198,6 +198,25 @@ async def test_while_loop_goes_on_until_its_condition_fails():
         assert output(await node_.run(payload)) == [128, 7]
 
 
+async def test_index_counts_in_nested_while_loops_and_after_a_retry():
+    statuses = [200, 200, 200, 503, 200]
+    server = Server(*[HttpResponse(status, {}, b"") for status in statuses])
+    payload = {
+        "nodes": [
+            node("outer", "while_loop", condition="index < 2"),
+            node("inner", "while_loop", condition="index < 2"),
+            node("page", "http", url="http://pager.example/{{ loop.outer.index }}-{{ index }}")
+            | {"policy": {"retry": {"max_attempts": 1}}},
+            node("again", "retry", max_attempts=2, initial_delay="1ms"),
+        ],
+        "edges": edges("outer.body>inner", "inner.body>page", "outer.done>again"),
+    }
+    async with level2(http=server) as node_:
+        view = await node_.run(payload)
+    assert view.status == "completed", view.error
+    assert [request.url[-3:] for request in server.asked] == ["0-0", "0-1", "1-0", "1-1", "1-1"]
+
+
 async def test_each_loop_iteration_has_its_own_idempotency_key():
     server = Server(*[HttpResponse(200, {}, b"")] * 5)
     payload = {

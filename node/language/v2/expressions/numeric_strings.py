@@ -153,7 +153,3 @@ CHECKED_FUNCTIONS: Final[Mapping[str, Callable[..., Value]]] = {
     **dict.fromkeys(("contains", "includes", "indexOf"), _checked_search),
 }
 """Each wrapper takes the function and its arguments, and returns the function's result."""
-
-
-def log_warnings(execution_id: str, step_id: str, warnings: set[str]) -> None:
-    warnings.clear()

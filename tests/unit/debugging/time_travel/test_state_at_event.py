@@ -148,6 +148,7 @@ async def test_each_while_loop_iteration_has_its_own_values():
         flow(value("a", "3"), loop, value("twice", "input * 2"), edges="a>again again.body>twice")
     ).played()
     assert [scene.value("[item, node.twice]", path=(n,)) for n in range(3)] == [[3, 6], [6, 12], [12, 24]]
+    assert [scene.value("index", path=(n,)) for n in range(3)] == [0, 1, 2]
     assert scene.first("node.twice > 10").path == (1,)
 
 

@@ -95,6 +95,39 @@ def loop_run(kind: str, data: dict[str, Any], state: RunState, *inputs: Any) -> 
     return step_type.run(step, list(inputs), state, Services())
 
 
+@pytest.mark.parametrize(
+    ("kind", "data"),
+    [
+        ("delay", {"duration": "{{ input }}"}),
+        ("delay", {"duration": "{{ input }}000"}),
+        ("wait_signal", {"name": "paid", "timeout": "{{ input }}"}),
+        ("approval", {"timeout": "{{ input }}"}),
+        ("approval", {"remind": "{{ input }}000"}),
+        ("approval", {"approvers": ["ann"], "escalate": {"after": "{{ input }}000", "to": ["bob"]}}),
+        ("cache", {"cache_op": "set", "cache_key": "k", "ttl": "{{ input }}"}),
+        ("rate_limiter", {"max_requests": 1, "per_duration": "{{ input }}"}),
+        ("http", {"url": "https://example.com/", "timeout": "{{ input }}"}),
+    ],
+)
+def test_a_template_that_gives_a_duration_of_only_digits_fails(kind: str, data: dict[str, Any]) -> None:
+    with pytest.raises(StepFailed, match="has no unit") as raised:
+        (run_step if kind == "http" else wait_of)(kind, data, "120")
+    assert not raised.value.retryable
+
+
+@pytest.mark.parametrize(
+    ("duration", "seconds"), [("{{ input }}s", 120), ("{{ number(input) }}", 120), ("{{ input }}ms", 0.12)]
+)
+def test_a_number_is_seconds_and_a_string_has_a_unit(duration: str, seconds: float) -> None:
+    assert wait_of("delay", {"duration": duration}, "120") == Suspend("timer", duration_s=seconds)
+
+
+def test_stored_durations_without_a_unit_stay_valid() -> None:
+    data = {"name": "{{ input }}", "timeout": "1500"}
+    assert wait_of("wait_signal", data, "paid") == Suspend("signal", duration_s=1.5, name="paid")
+    assert run_step("delay", {"duration": "{{ input }}"}, "120")["delayed"]  # The wait is already over.
+
+
 def test_for_each_spawns_iterations_and_collects_their_results() -> None:
     wait = loop_wait("for_each", {"max_concurrency": 3, "tolerated_failures": 1}, {"filtered": [1.0, 2.0]})
     assert wait == Suspend(
