@@ -13,9 +13,10 @@ from typing import Final, NamedTuple
 from unittest import SkipTest
 
 ROOT: Final = Path(__file__).resolve().parent.parent
-LAST_RELEASE: Final = "2eb299d"
-PACKAGES: Final = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal")
-_PRODUCT: Final = frozenset({*PACKAGES, "examples", "templates", "packages", "pyproject.toml"})
+LAST_RELEASE: Final = "3215f3c"
+PACKAGES: Final = ("cli", "node", "raft", "gossip", "thaiyyal")
+_PRODUCT: Final = frozenset({*PACKAGES, "workflow", "examples", "templates", "packages", "pyproject.toml"})
+"""The paths to extract. Only versions up to 0.22.0 have the package `workflow`."""
 
 
 class ShallowClone(SkipTest):

@@ -22,6 +22,7 @@ from typing import Final
 from benchmarks.harness.node_source import ROOT, program_and_folder
 from benchmarks.harness.node_under_test import running_nodes
 from benchmarks.harness.report import children_of, machine, print_table, process_use
+from benchmarks.history import LAST_RELEASE
 
 WORKFLOW: Final = {"nodes": [{"id": "one", "type": "number", "data": {"value": 1}}], "edges": []}
 
@@ -56,7 +57,7 @@ async def measure(tree: Path) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--against", default="2eb299d", metavar="COMMIT")
+    parser.add_argument("--against", default=LAST_RELEASE, metavar="COMMIT")
     parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

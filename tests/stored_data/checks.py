@@ -17,7 +17,9 @@ from tests.features.analytics.node_helpers import run_sql
 from tests.features.templates.example_templates import values_of
 from tests.stored_data.contents import (
     COUNT_STEPS,
+    LENIENT,
     LOOP,
+    NO_LANGUAGE,
     SPECIAL_VALUES,
     caller,
     catalogue_files,
@@ -63,7 +65,9 @@ def audit(node, client, records):
     client.register_workflow(workflow_returning(0), workflow_id="audited")
     assert node.request("POST", "/v1/audit:seal")["last"] > len(records) > 5
     lines = b"".join(gzip.decompress(file.read_bytes()) for file in sorted(node.data_dir.glob("audit/*.gz")))
-    assert [json.loads(line) for line in lines.splitlines()[: len(records)]] == records[::-1]
+    # A record that moved to another partition with its tenant leaves a stub, which the API does not list.
+    in_segments = [each for each in map(json.loads, lines.splitlines()) if "removed" not in each]
+    assert in_segments[: len(records)] == records[::-1]
 
 
 @check
@@ -278,6 +282,82 @@ def regions(node, client, stored):
     node.request(
         "POST", "/v1/regions/us/drain", {}
     )  # This region has no nodes, so only its stored drain is known.
+
+
+@check
+def sagas_and_races(node, client, stored):
+    for id in stored.values():
+        client.signal(id, "go")
+    assert output_of(client, stored["race"]) == "go"
+    saga = client.wait(stored["saga"], timeout_s=DEADLINE_S)
+    steps = {each.id: each.status for each in client.get(saga.id, steps=True).steps}
+    assert (saga.status, steps["cancel"], steps["close"]) == ("failed", "completed", "completed")
+
+
+@check
+def business_keys(node, client, stored):
+    for id, output in ((stored["holder"], 20), (stored["queued"], 30)):
+        eventually(lambda id=id: client.get("keyed/A").id == id, what="the holder of the business key")
+        client.signal("keyed/A", "approval")
+        assert output_of(client, id) == output
+    assert client.start(workflow_id="digest", inputs={"n": 2}).id == stored["batch"]
+    assert output_of(client, stored["batch"]) == [1, 2]
+    assert output_of(client, stored["delayed"]) == 20
+
+
+@check
+def webhooks(node, client, path):
+    assert Person(node).post(path, n=3) == {"got": 3}
+    client.schedules.resume("echo")
+    [started] = eventually(
+        lambda: node.request("GET", "/v1/executions?workflow=echo")["executions"], what="the backlog"
+    )
+    assert output_of(client, started["id"]) == 2
+
+
+@check
+def code_workflows(node, client, id):
+    client.signal(id, "go")
+    assert output_of(client, id) == [20, 30]
+
+
+@check
+def lenient_versions(node, client, stored):
+    """Running executions continue, and the stored versions start new ones, with the results of release 0.23.0."""
+    outputs = {
+        "approval_edge": "paid",
+        "condition_edge": "followed",
+        "unknown_keys": "ignored",
+        "join_first": {"strategy": "first", "value": "a"},
+    }
+    for workflow in (*LENIENT.values(), NO_LANGUAGE):
+        with pytest.raises(ApiError) as refused:
+            client.register_workflow(workflow, workflow_id="again")
+        assert refused.value.problems
+    assert output_of(client, stored["no_language"]) == "version 1"
+    assert client.start(workflow_id="no_language", inputs={"total": 5000}).status != "failed"
+    for name, running in stored["waiting"].items():
+        for id in (running, client.start(workflow_id=name).id):
+            if name == "approval_edge":
+                wait_for_approval(client, id)
+                client.signal(id, "approval:boss", {"approved": True})
+            else:
+                client.signal(id, "go")
+            assert output_of(client, id) == outputs[name], name
+
+
+@check
+def sleeping_execution(node, client, id):
+    client.signal(id, "approval")
+    assert output_of(client, id) == 200
+
+
+@check
+def partitions(node, client, stored):
+    admin, id = caller(node, stored["token"]), stored["execution"]
+    assert node.request("GET", "/v1/tenants/mover")["partition"] == "second"
+    admin.post(f"/v1/executions/{id}/signals/approval")
+    assert admin.ended({"id": id})["final_output"] == 30
 
 
 @check

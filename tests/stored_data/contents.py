@@ -18,7 +18,9 @@ from urllib.request import Request, urlopen
 from tests.features.analytics.node_helpers import QUICK, rows
 from tests.features.templates.example_templates import greeting, values_of, written
 from tests.stored_data.samples import OPENED_AT
+from tests.support.code_packages import deploy
 from tests.support.nodes.node_process import NodeProcess
+from tests.support.nodes.partitions import create_partition, move_tenant
 from tests.support.rigs.classified_data import Person, flow, step
 from tests.support.rigs.releases_rig import FAILS, workflow_returning
 from tests.support.samples.planted_faults import FAULTS, plant_faults
@@ -85,6 +87,55 @@ async def raised(*, position: str | None):
             yield Event({"n": n}, position=str(n))
         await asyncio.sleep(0.1)
 """
+FUNCTION = """
+from thaiyyal import step_type, workflow
+
+@step_type("till.price", effect="read")
+def price(*, n: int) -> int:
+    return n * 10
+
+@workflow("till")
+async def till(ctx, n: int) -> list[int]:
+    first = await ctx.call(price, n=n)
+    await ctx.signal("go")
+    return [first, await ctx.call(price, n=n + 1)]
+"""
+_GO = step("go", "wait_signal", name="go")
+LENIENT = {
+    "approval_edge": flow(
+        step("boss", "approval"), step("end", "expression", expression="'paid'"), edges="boss>end"
+    ),
+    "condition_edge": flow(
+        _GO,
+        step("check", "condition", condition="1 > 2"),
+        step("end", "expression", expression="'followed'"),
+        edges="go>check check>end",
+    ),
+    "unknown_keys": flow(
+        _GO,
+        step("end", "expression", {"retries": 3, "class": "helth"}, expression="'ignored'"),
+        edges="go>end",
+        concurrency={"max": 1},
+    ),
+    "join_first": flow(
+        _GO,
+        step("a", "expression", expression="'a'"),
+        step("b", "expression", expression="'b'"),
+        step("end", "join", join_strategy="first"),
+        edges="go>a go>b a>end b>end",
+    ),
+}
+"""Release 0.23.0 registers these workflows, and later releases refuse them. Each waits in its first step."""
+NO_LANGUAGE = {
+    "nodes": [
+        step("first", "number", value=1),
+        step("pause", "delay", duration="20m"),
+        step("check", "condition", condition="inputs.total > 1000"),
+        step("end", "text_input", {"class": "personal"}, text="version 1", expression="1 + 1"),
+    ],
+    "edges": flow(edges="first>pause pause>check check.false>end")["edges"],
+}
+"""Version 1 misreads the condition, and ignores `class` and `expression`. The delay ends before a test opens it."""
 EVENT_LOG = b"""<log><trace><string key="concept:name" value="case"/><event>
 <string key="concept:name" value="pack"/><date key="time:timestamp" value="2020-06-09T10:00:00Z"/>
 </event></trace></log>"""
@@ -136,6 +187,20 @@ def caller(node, token):
 
 def _token(node, tenant, name, role="admin"):
     return Person(node).post("/v1/access/tokens", name=name, role=role, tenant=tenant)["text"]
+
+
+def _start_waiting(client, *workflow, **options):
+    """Start an execution, and return its ID when it waits for a signal or an approval."""
+    id = client.start(*workflow, **options).id
+    eventually(
+        lambda: any(
+            each.waits_for.startswith("signal")
+            for each in client.get(id, steps=True).steps or ()
+            if each.waits_for
+        ),
+        what="a step that waits for a signal",
+    )
+    return id
 
 
 def _responses(person, *paths):
@@ -440,6 +505,104 @@ def suggestions(node, client):
     )
     client.optimizing.try_out("even", [found["number"]], steps=[10, 50], every_s=86_400, min=10)
     return client.optimizing.suggestions("even")
+
+
+@since(20)
+def sagas_and_races(node, client):
+    """Store a saga with a step to compensate, and a race that nothing has won yet."""
+    saga = flow(
+        step("book", "set", {"policy": {"undo": "cancel"}}, values={"seat": "F-17"}),
+        step("cancel", "log", message="cancel {{ input.result.seat }}"),
+        _GO,
+        step("pay", "fail", message="declined"),
+        step("close", "log", message="close {{ input.status }}"),
+        edges="book>go go>pay",
+        policy={"finally": "close"},
+    )
+    race = flow(
+        _GO,
+        step("expired", "delay", duration="3d"),
+        step("first", "race"),
+        step("end", "expression", expression="input.winner"),
+        edges="go>first expired>first first>end",
+    )
+    return {"saga": _start_waiting(client, saga), "race": _start_waiting(client, race)}
+
+
+@since(20)
+def business_keys(node, client):
+    """Store the holder of a key, a start that waits for the key, an open batch and a delayed start."""
+    client.register_workflow(WAITS | {"policy": {"key": "inputs.order"}}, workflow_id="keyed")
+    holder, queued = (
+        client.start(workflow_id="keyed", inputs={"order": "A", "n": n}, on_conflict="queue").id
+        for n in (1, 2)
+    )
+    digest = flow(
+        step("all", "expression", expression="map(inputs.batch, each => each.n)"),
+        policy={"key": "'all'", "batch": {"size": 2, "wait": "24h"}},
+    )
+    client.register_workflow(digest, workflow_id="digest")
+    return {
+        "holder": holder,
+        "queued": queued,
+        "batch": client.start(workflow_id="digest", inputs={"n": 1}).id,
+        "delayed": client.start(workflow_returning(20), start_at="2020-06-10T12:29:00Z").id,
+    }
+
+
+@since(20)
+def webhooks(node, client):
+    """Store a webhook with one delivery, and a paused webhook with a mapping and a backlog."""
+    reply = flow(step("reply", "respond", body={"got": "{{ inputs.request.body.n }}"}))
+    client.register_workflow(reply, workflow_id="reply")
+    client.register_workflow(ECHO, workflow_id="echo")
+    path = client.webhooks.put("reply", {"workflow": "reply"}).url
+    assert Person(node).post(path, n=1) == {"got": 1}
+    paused = client.webhooks.put("echo", {"workflow": "echo", "inputs": {"value": "{{ request.body.n }}"}})
+    client.schedules.pause("echo")
+    Person(node).post(paused.url, n=2)
+    return path
+
+
+@since(20)
+def code_workflows(node, client):
+    deploy(client, FUNCTION, module="till")
+    return _start_waiting(client, workflow_id="till", inputs={"n": 2})
+
+
+@since(20, before=21)
+def lenient_versions(node, client):
+    for name, workflow in LENIENT.items():
+        client.register_workflow(workflow, workflow_id=name)
+    client.register_workflow(NO_LANGUAGE, workflow_id="no_language")
+    delayed = client.start(workflow_id="no_language", inputs={"total": 5000}).id
+    eventually(lambda: client.get(delayed).status == "waiting", what="a delay")
+    return {
+        "no_language": delayed,
+        "waiting": {name: _start_waiting(client, workflow_id=name) for name in LENIENT},
+    }
+
+
+@since(20)
+def sleeping_execution(node, client):
+    id = _start_waiting(client, WAITS, inputs={"n": 19})
+
+    def is_asleep():
+        with contextlib.closing(sqlite3.connect(node.data_dir / "live.db")) as connection:
+            return connection.execute("SELECT id FROM sleeping WHERE id = ?", [id]).fetchone()
+
+    eventually(is_asleep, what="a sleeping execution")
+    return id
+
+
+@since(20)
+def partitions(node, client):
+    """Store a tenant that has moved to a second partition with a waiting execution."""
+    token = _token(node, "mover", "flo")
+    id = caller(node, token).start(WAITS, {"n": 2})["id"]
+    create_partition(node, "second", voters=1)
+    move_tenant(node, "mover", "second")
+    return {"token": token, "execution": id}
 
 
 @since(1)

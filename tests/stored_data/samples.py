@@ -33,6 +33,8 @@ def node_options(folder: Path, level: int) -> list[str]:
         options += ["--secret-stores", str(folder / "stores.json")]
     if level >= 14:  # Cost depends on the capacity of the node, which must be the same on every machine.
         options += ["--resources", "cpu=2,memory=2GiB"]
+    if level >= 20:  # An execution in language version 1 must outlast the time until the sample is opened.
+        options += ["--setting", "max_execution_time=1h"]
     return options
 
 

@@ -11,9 +11,10 @@ import pytest
 from benchmarks.history import versions
 from node.coordinator.state.feature_levels import LEVEL
 from tests.stored_data import checks, samples
-from tests.stored_data.contents import CONTENTS, level_of
+from tests.stored_data.contents import CONTENTS, level_of, partitions
 from tests.support.nodes import fork_server
 from tests.support.nodes.node_process import PatchedNode
+from tests.support.nodes.partitions import partition_view
 from tests.support.rigs.releases_rig import workflow_returning
 from tests.support.samples.planted_faults import running_services
 from tests.waiting import DEADLINE_S, eventually
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.timeout(300)
 
 IS_SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 LEVELS = list(versions())
-RELEASED = [1, 19]
+RELEASED = [1, 19, 20]
 COSTLY = {
     "analytics",
     "history_without_analytics",
@@ -44,6 +45,11 @@ def opened(folder, level, *, data="data", now=samples.OPENED_AT):
         try:
             node.start()
             eventually(lambda: level_of(node) == LEVEL, what="the current feature level")
+            if level in CONTENTS[partitions]:
+                eventually(
+                    lambda: partition_view(node, "second").get("feature_level") == LEVEL,
+                    what="the current feature level in the second partition",
+                )
             with node.client() as client:
                 created = datetime.fromisoformat(client.start(workflow_returning(1)).raw["created_at"])
                 assert abs(created.timestamp() - now) < 600, "clock.py missed the cluster clock"
@@ -88,7 +94,14 @@ def test_a_backup_is_restored(tmp_path, level):
         for token in client.access.tokens():  # The checks log in with the tokens of the backup.
             if token.suspended:
                 client.access.confirm_token(token.id)
-        for name in ("audit", "executions", "special_values", "personal_data"):
+        for name in (
+            "audit",
+            "executions",
+            "special_values",
+            "personal_data",
+            "sleeping_execution",
+            "partitions",
+        ):
             if name in expected:
                 checks.CHECKS[name](node, client, expected[name])
 

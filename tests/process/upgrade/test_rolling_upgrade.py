@@ -22,21 +22,29 @@ import pytest
 from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
 from cli.common import exits
 from node.coordinator.state.feature_levels import LEVEL
-from node.feature_levels import LEVEL_0_23
 from tests.stored_data import checks, contents
-from tests.support.code_packages import deploy
 from tests.support.nodes.cluster_load import Load, check_engines, check_logs
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess
+from tests.support.rigs.classified_data import flow, step
+from tests.support.rigs.releases_rig import workflow_returning
 from tests.support.samples.package_descriptions import one_step
 from tests.support.samples.wheels import make_wheel
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.client import ApiError, Start
+from thaiyyal.client import Start
 
 OPTIONS = ("--slots", "1")
 RATE_PAUSE_S = 0.05  # The pause between a client's batches, for a moderate load.
 LONG_RUN = pytest.mark.skipif(os.environ.get("THAIYYAL_SOAK") != "1", reason="make soak")
+LENIENT = flow(
+    step("check", "condition", condition="1 > 2"),
+    step("end", "expression", {"retries": 3}, expression="1"),
+    edges="check>end",
+)
+"""The last release registers this workflow. The current code refuses its unknown key and its edge without a port."""
+WAITING_WORK = ("sagas_and_races", "code_workflows")
+"""The executions of these functions in `contents` start on the last release, and end after the upgrade."""
 pytestmark = pytest.mark.timeout(180)
 
 
@@ -106,19 +114,9 @@ def hand_over(cluster: Cluster, name: str) -> None:
     eventually(leads, what=f"{name} leads", every_s=0.3)
 
 
-def editor_workflow(name: str) -> dict[str, Any]:
-    """Return a workflow with editor keys that look like data classification tags."""
-    nodes = [
-        {"id": each, "type": "expression", "class": each, "data": {"expression": "1"}}
-        for each in ("wide", "Health", "narrow")
-    ]
-    edges = [{"source": "wide", "target": "Health"}, {"source": "Health", "target": "narrow"}]
-    return {"language": 2, "name": name, "subject": "Weekly report", "nodes": nodes, "edges": edges}
-
-
-def check_editor_workflow_runs(node: NodeProcess, *starts: dict[str, Any]) -> None:
-    for start in starts:
-        assert node.request("POST", "/v1/executions", {**start, "wait_s": 20})["final_output"] == 1
+def check_workflows_run(node: NodeProcess, *workflow_ids: str) -> None:
+    for id in workflow_ids:
+        assert node.request("POST", "/v1/executions", {"workflow_id": id, "wait_s": 20})["final_output"] == 1
 
 
 def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load(
@@ -131,14 +129,16 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
             (upgrade if name == "v2" else release.run)(node).start()
             cluster.note(name)
         cluster.wait_formed(voters=3, up=3)
-        new = cluster.nodes["v2"]
+        old, new = cluster.nodes["v0"], cluster.nodes["v2"]
+        hand_over(cluster, "v0")
+        with old.client() as client:
+            client.register_workflow(LENIENT, workflow_id="lenient")
+            waiting = {name: getattr(contents, name)(old, client) for name in WAITING_WORK}
         with Load(cluster, order, executions=1_000_000, clients=2, pause_s=RATE_PAUSE_S) as load:
             for leader in ("v0", "v2", "v1"):  # each version leads the other
                 hand_over(cluster, leader)
-                new.request("POST", "/v1/workflows", {"id": leader, "workflow": editor_workflow(leader)})
-                check_editor_workflow_runs(
-                    new, {"workflow_id": "v0"}, {"workflow": editor_workflow("inline")}
-                )
+                new.request("POST", "/v1/workflows", {"id": leader, "workflow": workflow_returning(1)})
+                check_workflows_run(new, leader, "lenient")
                 check_special_values(cluster)
                 load.wait_started(len(load.acknowledged) + 60)
             for name in ("v1", "v0"):
@@ -156,7 +156,10 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         wrong = {number: view for number, view in views.items() if view.final_output != 2 * number + 1}
         assert not wrong, next(iter(wrong.values()))
         eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
-        check_editor_workflow_runs(new, {"workflow_id": "v0"}, {"workflow_id": "v2"})
+        check_workflows_run(new, "v0", "v2", "lenient")
+        with new.client() as client:
+            for name, stored in waiting.items():
+                checks.CHECKS[name](new, client, stored)
         check_one_chain(cluster, {view.id for view in views.values()})
         check_engines(cluster)
         check_packages_work(cluster.nodes["v0"], tmp_path)
@@ -212,50 +215,6 @@ def check_packages_work(node: NodeProcess, folder: Path) -> None:
             lambda: node.request("GET", "/v1/executions?workflow=desk")["executions"], what="a start"
         )
         assert client.wait(started["id"], timeout_s=30).final_output == "hello"
-
-
-FUNCTION = """
-    from thaiyyal import workflow
-
-    @workflow
-    async def greet(ctx):
-        return "hello"
-"""
-STEP_NAMED_CODE = """
-    from thaiyyal import step_type
-
-    @step_type("code", effect="read")
-    def code(*, function: str) -> str:
-        return f"my own {function}"
-"""
-
-
-def test_functions_wait_for_the_upgrade_and_a_step_named_code_works_throughout(
-    tmp_path: Path, release: Release
-) -> None:
-    cluster = Cluster(tmp_path, options=OPTIONS)
-    try:
-        for name in ("v0", "v1"):
-            (upgrade if name == "v1" else release.run)(cluster.add(name, start=False)).start()
-            cluster.note(name)
-        old, new = cluster.nodes.values()
-        eventually(lambda: len(old.request("GET", "/v1/cluster/members")["members"]) == 2)
-        with new.client() as client:
-            deploy(client, STEP_NAMED_CODE, module="own")
-            client.register_workflow(one_step("code", function="step"), workflow_id="own")
-            assert client.run(workflow_id="own").final_output == "my own step"
-            with pytest.raises(ApiError, match=f"level {LEVEL_0_23}"):
-                deploy(client, FUNCTION)
-            assert [each.name for each in client.packages.list()] == ["code-own"]
-            assert old.stop() == 0
-            upgrade(old).start()
-            eventually(lambda: level(old)[0] == LEVEL, what="the level rises")
-            eventually(lambda: level(new)[0] == LEVEL, what="the level rises")
-            deploy(client, FUNCTION)
-            assert client.run(workflow_id="greet").final_output == "hello"
-            assert client.run(workflow_id="own").final_output == "my own step"
-    finally:
-        cluster.close()
 
 
 def check_one_chain(cluster: Cluster, started: set[str]) -> None:
@@ -317,7 +276,7 @@ def future(tmp_path: Path) -> Release:
     """Return a copy of the current code with a feature level that is one higher."""
     future = Release(tmp_path / "future", tmp_path / "empty", tmp_path / "used")
     future.empty.mkdir()
-    for package in set(PACKAGES) - {"workflow"}:  # Only earlier releases have this package.
+    for package in PACKAGES:
         shutil.copytree(ROOT / package, future.code / package, ignore=shutil.ignore_patterns("__pycache__"))
     levels = future.code / "node/coordinator/state/feature_levels.py"
     text = levels.read_text()
