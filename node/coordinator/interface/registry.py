@@ -4,6 +4,7 @@ from node.coordinator.leader.versions.callers import belongs_to_workflow, check_
 from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
+    check_no_mistakes,
     check_requirement,
     may_read_all,
 )
