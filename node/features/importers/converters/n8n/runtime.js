@@ -381,7 +381,7 @@ function n8nSummary(items, { aggregation, field, includeEmpty, separator }, dots
     count: () => values.length,
     countUnique: () => new Set(values).size,
     sum: () => sum,
-    average: () => sum / numbers.length,
+    average: () => (numbers.length ? sum / numbers.length : null),
     min: () => filled.reduce((least, value) => (least === null || value < least ? value : least), null),
     max: () => filled.reduce((most, value) => (most === null || value > most ? value : most), null),
   }[aggregation]();
