@@ -135,6 +135,10 @@ class StepParameters:
     repeatable: bool = False
 
 
+ArgumentCheck = Callable[[Sequence[Value], Mapping[str, Value]], None]
+"""A function of a step's edge inputs and rendered data that raises `StepFailed` if they have the wrong types."""
+
+
 @dataclass(frozen=True)
 class StepType:
     """The definition of a step type.
@@ -158,6 +162,7 @@ class StepType:
     levels: tuple[int, ...] = (1, 2)
     parameters: StepParameters | None = None
     package: str = ""  # `name==version` of the package that provides it
+    check_arguments: ArgumentCheck | None = None  # called before `run`, in language version 2
     is_async: bool = field(init=False)
 
     def __post_init__(self) -> None:

@@ -407,7 +407,7 @@ def _render_step(
 
 def with_templates(step_type: StepType, shape: StepShape, args: str | None = None) -> StepType:
     """Wrap a step type so that it receives rendered data. With `args`, it receives only that field."""
-    run, wait = step_type.run, step_type.wait
+    run, wait, check = step_type.run, step_type.wait, step_type.check_arguments
 
     def prepared(
         step: Step,
@@ -418,10 +418,12 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         has_started: bool = wait is not None,
     ) -> Step:
         filled = _render_step(shape, step, inputs, state, services, has_started=has_started)
-        if args is None:
-            return filled
-        fields = (filled.data or {}).get(args) or {}
-        return Step(step.id, step_type.name, fields, step.raw, step.policy, step.index)
+        if args is not None:
+            fields = (filled.data or {}).get(args) or {}
+            filled = Step(step.id, step_type.name, fields, step.raw, step.policy, step.index)
+        if check is not None:
+            check(inputs, filled.data or {})
+        return filled
 
     def wait_prepared(
         step: Step, inputs: Sequence[Value], state: RunState, services: Services
@@ -440,7 +442,7 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         return StepType(step_type.name, (), step_type.effect, run_async, wait=waits, needs_data=False)
 
     def run_sync(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-        if args is not None or (isinstance(step.data, StepData) and step.data.template is not None):
+        if args or check or (isinstance(step.data, StepData) and step.data.template is not None):
             step = prepared(step, inputs, state, services)
         return run(step, inputs, state, services)
 

@@ -25,8 +25,9 @@ from node.errors import NotFound
 from node.language import codec
 from node.language.errors import StepFailed
 from node.language.messages import Task, try_number_of
+from node.language.packages.schema_validation import validate_against_schema
 from node.language.packages.step_data import code_fields
-from node.language.steps.base import RunState, Services, Step, StepParameters, StepType
+from node.language.steps.base import ArgumentCheck, RunState, Services, Step, StepParameters, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
 from node.language.values import (
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
     from node.worker.python_steps.certificates import StepCertificateSet
     from thaiyyal.contract.certificates import StepCertificate
 
+_TYPE_ADVICE: Final = "convert the value, as number() does, or correct the annotation"
 _certificates_lock: Final = threading.Lock()
 
 TRACEBACK_LINES_MAX: Final = 40
@@ -160,6 +162,7 @@ def _import_failed(module: str, error: BaseException) -> str:
 
 def adapt(declared: UserStepType) -> StepType:
     """Wrap a registered function in a step type of the workflow language."""
+    parameters = _parameters(declared)
     return StepType(
         name=declared.name,
         fields=(),
@@ -167,7 +170,8 @@ def adapt(declared: UserStepType) -> StepType:
         run=_async_run(declared) if declared.is_async else _sync_run(declared),
         check=_field_check(declared) if declared.fields_required else None,
         needs_data=False,
-        parameters=_parameters(declared),
+        parameters=parameters,
+        check_arguments=_argument_check(declared, parameters),
     )
 
 
@@ -196,6 +200,43 @@ def _field_check(declared: UserStepType) -> Any:
             raise ValueError(f"step type {declared.name} needs {', '.join(missing)} in the step's data")
 
     return check
+
+
+def _argument_check(declared: UserStepType, parameters: StepParameters) -> ArgumentCheck | None:
+    """Return a function that fails the step if an argument contradicts its annotation, or None if none has one."""
+    signature, first = inspect.signature(declared.function).parameters, declared.input_field
+    schemas = {
+        name: _with_open_records(schema)
+        for name, schema in parameters.schema["properties"].items()
+        if name in signature and signature[name].annotation is not inspect.Parameter.empty
+    }
+
+    def check(inputs: Sequence[Value], data: Mapping[str, Value]) -> None:
+        if declared.takes_input == "all":  # Without edges, `call` wraps a single value in a list.
+            value = list(inputs) or data.get(first, [])
+            data = {**data, first: value if isinstance(value, list) else [value]}
+        elif inputs and first:
+            data = {**data, first: inputs[0]}
+        for name, schema in schemas.items():
+            if name in data and not (data[name] is None and signature[name].default is None):
+                for problem in validate_against_schema(schema, data[name], name):
+                    text = f"{declared.name}: {problem.path}: {problem.message}; {_TYPE_ADVICE}"
+                    raise StepFailed(text, code="invalid_data", retryable=False, in_doubt=False)
+
+    return check if schemas else None
+
+
+def _with_open_records(schema: Any) -> Any:
+    """Allow additional keys in each dataclass and `TypedDict`, because the function receives a plain `dict`."""
+    if not isinstance(schema, dict):
+        return schema
+    opened = schema | {
+        key: _with_open_records(schema[key]) for key in ("items", "additionalProperties") if key in schema
+    }
+    if "properties" in schema:
+        members = {name: _with_open_records(each) for name, each in schema["properties"].items()}
+        opened |= {"properties": members, "additionalProperties": True}
+    return opened
 
 
 def _sync_run(declared: UserStepType) -> Any:

@@ -8,7 +8,7 @@ import time
 from collections import OrderedDict, UserDict
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, TypedDict
 
 import pytest
 
@@ -17,6 +17,8 @@ from node.language import codec
 from node.language.errors import StepFailed
 from node.language.messages import TRY_BITS, Task
 from node.language.steps.base import RunState, Services, Step
+from node.language.v2.shapes import StepShape
+from node.language.v2.step_types import with_templates
 from node.language.values import (
     Bytes,
     Int64,
@@ -282,6 +284,44 @@ def test_a_type_with_a_built_in_name_is_refused():
 
 
 # --- validation of parameters
+
+
+class Line(TypedDict):
+    price: float
+
+
+def line_total(line: Line, *, count: int = 1, note: str = None, unit="piece") -> float:  # noqa: RUF013
+    return line["price"] * count
+
+
+def run_in_version_2(inputs: list[Any], data: dict[str, Any]) -> Any:
+    step_type = with_templates(adapt(describe(line_total, name="mine")), StepShape(open=True))
+    return step_type.run(Step("it", "mine", data), inputs, RunState(), Services())
+
+
+@pytest.mark.parametrize(
+    ("inputs", "data", "field"),
+    [
+        ([{"price": "12"}], {"count": 3.0}, "line.price"),
+        ([], {"line": {"price": "12"}}, "line.price"),
+        ([{"price": 12.0}], {"count": "3"}, "count"),
+        ([{"price": 12.0}], {"count": None}, "count"),
+    ],
+)
+def test_an_argument_that_contradicts_its_annotation_fails_before_the_call(
+    inputs: list[Any], data: dict[str, Any], field: str
+) -> None:
+    with pytest.raises(StepFailed, match=field) as failed:
+        run_in_version_2(inputs, data)
+    assert (failed.value.code, failed.value.in_doubt) == ("invalid_data", False)
+
+
+def test_extra_keys_a_none_default_and_unannotated_parameters_are_accepted(attempt: FakeAttempt) -> None:
+    assert run_in_version_2([{"price": 12.0, "name": "tea"}], {"count": 3.0, "note": None, "unit": 5.0}) == 36
+
+
+def test_version_1_does_not_check_annotations(attempt: FakeAttempt) -> None:
+    assert run(line_total, [{"price": "12"}], {"count": 2.0}) == "1212"
 
 
 def warnings(function: Any, data: dict[str, Any], *, level: int = 2, fed: bool = False) -> dict[str, str]:
