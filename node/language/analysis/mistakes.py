@@ -21,7 +21,8 @@ from node.language.plan import Plan
 from node.language.v2.formats.lint import check_format_steps
 from node.language.v2.lint.branches import check_cache_races, check_merges, check_shared_totals
 from node.language.v2.lint.fact_checks import check_ignored_facts
-from node.language.v2.lint.fields import check_ineffective_fields, check_time_zones
+from node.language.v2.lint.fallbacks import check_fallbacks
+from node.language.v2.lint.fields import check_ineffective_fields, check_misplaced_fields, check_time_zones
 from node.language.v2.lint.lifecycle_checks import check_restarts
 from node.language.v2.lint.names import check_hyphenated_names, check_missing_input, check_misspelled_inputs
 from node.language.v2.lint.ports import check_edge_ports, check_port_names
@@ -39,8 +40,10 @@ _VERSION_2_CHECKS: Final = (
     check_missing_input,
     check_misspelled_inputs,
     check_hyphenated_names,
+    check_fallbacks,
     strings_used_as_numbers,
     check_ineffective_fields,
+    check_misplaced_fields,
     check_time_zones,
     check_format_steps,
     check_signed_links,

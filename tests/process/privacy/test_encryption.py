@@ -384,7 +384,9 @@ def test_a_secret_reaches_the_service_and_nothing_else(cluster: Cluster) -> None
     assert json.loads(Echo.seen[0]["body"]) == {"token": SECRET}
     assert "[secret SERVICE]" in view["final_output"]["body"]
     assert "[secret SERVICE]" in failed["error"]["message"]
-    missing = run(node, {"nodes": [step("ask", "http", url=url, body="{{ secrets.NOT_THERE }}")]})
+    missing = run(
+        node, {"nodes": [step("ask", "http", url=url, method="POST", body="{{ secrets.NOT_THERE }}")]}
+    )
     assert missing["error"]["message"] == transcribed("NOT_THERE")
     listed = node.request("GET", "/v1/secrets")
     assert [secret["name"] for secret in listed["secrets"]] == ["SERVICE"]

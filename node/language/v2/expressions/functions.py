@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from decimal import ROUND_HALF_UP, Context, Decimal
 from difflib import get_close_matches
 from functools import cmp_to_key, partial
+from itertools import islice
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -33,7 +34,9 @@ from node.language.v2.expressions.scope import (
     LambdaFunction,
     MissingValue,
     emulate_release_0_1,
+    reject_mistake,
 )
+from node.language.v2.expressions.spelling import likely_spelling
 from node.language.v2.expressions.time_zones import zone_of
 from node.language.v2.steps.approval_decisions import signal_chars_max
 from node.language.v2.value_previews import describe_element
@@ -572,9 +575,19 @@ def _from_entries(entries: Value) -> dict[str, Value]:
     return {_text(row["key"]): row["value"] for row in rows}
 
 
+_MISSING_KEYS_CHECKED = 20
+
+
 def _pick(value: Value, keys: Value, *, keep: bool) -> dict[str, Value]:
-    chosen = {_text(key) for key in _array(keys)}
-    return {key: item for key, item in _object(value).items() if (key in chosen) is keep}
+    chosen, fields = dict.fromkeys(_text(key) for key in _array(keys)), _object(value)
+    for name in islice((each for each in chosen if each not in fields), _MISSING_KEYS_CHECKED):
+        meant = likely_spelling(name, (each for each in fields if each not in chosen))
+        if meant is not None and max(len(name), len(meant)) > 3:
+            reject_mistake(
+                f"the object has no key {name[:100]!r}; did you mean {meant[:100]!r}? "
+                "If it is optional, test it with has() first"
+            )
+    return {key: item for key, item in fields.items() if (key in chosen) is keep}
 
 
 def _merge(*objects: Value) -> dict[str, Value]:

@@ -83,8 +83,12 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
         raise _InvalidSyntax(
             f"it is already an {kind_name(value)}, not a string, so it does not need to be parsed"
         )
+    elif value is None:
+        raise _InvalidSyntax(
+            "it is null, such as the body of an empty response; to accept that, pass `input ?? ''`"
+        )
     else:
-        text = "" if value is None else scalar_text(value) or ""
+        text = scalar_text(value) or ""
     text = strip_bom_and_fence(text)
     detected = _detect_format(text) if kind == "AUTO" else kind
     if kind == "AUTO" and detected == "YAML" and (data.get("header") or data.get("delimiter")):

@@ -9,6 +9,7 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions import dates
+from node.language.v2.expressions.spelling import likely_spelling
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.lint.names import PER_ELEMENT_TYPES
 from node.language.v2.step_types import shape_of
@@ -30,6 +31,10 @@ _FIELD_PRECEDENCE: Final[Mapping[str, tuple[str, ...]]] = {
     "context_constant": ("context_values", "context_name"),
 }
 """Alternative fields of each step type. The first one that is present wins."""
+_LABELLED_FIELDS: Final = {"http": "headers", "approval": "show"}
+_COMMON_LABELS: Final = frozenset({"name", "title", "text", "link", "client", "query"})
+"""Fields of those steps that are also likely names of a header or a shown value."""
+_HEADERS: Final = ("Authorization", "Content-Type", "Idempotency-Key")
 _TIME_OF_DAY: Final = re.compile(r"[0-9]:[0-9]{2}|T[0-9]{4}")
 """Matches a time of day. Calculations with dates alone are the same in every zone."""
 
@@ -59,6 +64,9 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
                 path,
                 f"{step.id!r} sets neither `field` nor `fields`, so it would return an empty object; set one",
             )
+        if step.type == "http" and data.get("body") is not None and data.get("method") is None:
+            text = f'{step.id!r} has a body but no method, so it would send a GET; write "method": "POST", or "GET"'
+            yield ValidationIssue(path, text)
         if step.type == "range" and data.get("end") is None:
             yield ValidationIssue(path, f"{step.id!r} does not say where the range ends; set `end`")
         for field in getattr(shape_of(step.step), "fields", ()):
@@ -75,6 +83,24 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
             and not plan.is_compensation_entry(step)
         ):
             yield from _left_out_of_zip(path, step, types)
+
+
+def check_misplaced_fields(plan: Plan) -> Iterable[ValidationIssue]:
+    """Report a step's own field that has slipped into `headers` or `show`, and a misspelled standard header."""
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        data: Mapping[str, Any] = step.step.data or {}
+        field, shape = _LABELLED_FIELDS.get(step.type), shape_of(step.step)
+        if field is None or shape is None or not isinstance(given := data.get(field), dict):
+            continue
+        unset = {each.name for each in shape.fields if each.name not in data} - _COMMON_LABELS
+        for name in given:
+            path = f"nodes[{step.step.index}].data.{field}.{name[:200]}"
+            meant = likely_spelling(name.title(), _HEADERS) if field == "headers" else None
+            if name in unset:
+                text = f"{name!r} has no effect inside `{field}`; move it up into `data`, or write {name.title()!r}"
+                yield ValidationIssue(path, f"{text} if it belongs here")
+            elif meant is not None and meant.count("-") == name.count("-"):
+                yield ValidationIssue(path, f"{name!r} is not a standard header; did you mean {meant!r}?")
 
 
 def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Iterable[ValidationIssue]:

@@ -59,3 +59,12 @@ def test_unique_fails_for_a_row_without_the_field_and_its_advice_keeps_all_rows(
         run_step("unique", {"field": "email"}, PARTIAL_ROWS)
     key = raised.value.text.rpartition("use the key ")[2]
     assert run_step("unique", {"key": key}, [*PARTIAL_ROWS, ROWS[0]])["unique"] == PARTIAL_ROWS
+
+
+@pytest.mark.parametrize("function", ["pick", "omit"])
+def test_pick_and_omit_fail_for_a_misspelled_key(function: str) -> None:
+    row = {"id": 1, "email": "a@example.org", "tags": []}
+    with pytest.raises(StepFailed, match="did you mean 'email'"):
+        run_step("expression", {"expression": f"{function}(input, ['emial'])"}, row)
+    kept = run_step("expression", {"expression": f"{function}(input, ['phone', '_id', 'tag'])"}, row)
+    assert kept == ({} if function == "pick" else row)

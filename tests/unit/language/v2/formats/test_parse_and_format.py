@@ -391,3 +391,9 @@ def test_yaml_and_json_lines_look_as_people_write_them() -> None:
     value = {"name": "Müsli", "tags": ["a", "b"], "price": 2.0}
     assert write(value, "yaml") == "name: Müsli\ntags:\n- a\n- b\nprice: 2\n"
     assert write([value, 1], "jsonl") == '{"name":"Müsli","tags":["a","b"],"price":2}\n1\n'
+
+
+def test_null_is_not_an_empty_table() -> None:
+    with pytest.raises(StepFailed, match="null"):
+        parse(None, input_type="CSV")
+    assert parse("", input_type="CSV") == []
