@@ -283,7 +283,8 @@ class _Loader:
             except ExpressionError as error:
                 self.problem(f"{path}.data.{name}", f"template: {error}")
                 del templated[name]
-        template = with_fields(compile_template(templated), url_templates)
+        is_message = shape is SHAPES["log"] or shape is SHAPES["fail"]  # A gap in these harms nothing.
+        template = with_fields(compile_template(templated, is_strict=not is_message), url_templates)
         if template is not None:
             expressions += template.expressions
         return StepData(fields, template, tuple(expressions))

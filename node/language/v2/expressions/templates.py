@@ -12,11 +12,13 @@ from typing import Any, NamedTuple
 
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.operators import scalar_text
-from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, reject_mistake
 from node.language.values import Bytes, Value, json_form
 
 _BRACE_OR_STRING = re.compile(r"[{}]|\"[^\"\\]*(?:\\.[^\"\\]*)*\"?|'[^'\\]*(?:\\.[^'\\]*)*'?", re.DOTALL)
 """Matches a brace, or a possibly unterminated string literal, inside which braces do not count."""
+_EXPECTS_NULL = re.compile(r"\bnull\b|\?\.")
+"""Matches an expression whose author has provided for null, as in `x ?? null` or `a?.b`."""
 
 
 class DataTemplate(NamedTuple):
@@ -48,10 +50,13 @@ class StepData(dict[str, Any]):
         self.has_links = any(call.name == "link" for expression in expressions for call in expression.calls)
 
 
-def compile_template(data: Any) -> DataTemplate | None:
-    """Compile the templates in data, or return None if it has none. Raises `ExpressionError` with the position."""
+def compile_template(data: Any, *, is_strict: bool = False) -> DataTemplate | None:
+    """Compile the templates in data, or return None if it has none. Raises `ExpressionError` with the position.
+
+    With `is_strict`, an unexpected null within other text is an error instead of an empty string.
+    """
     expressions: list[CompiledExpression] = []
-    fill = _compile(data, expressions)
+    fill = _compile(data, expressions, is_strict)
     return None if fill is None else DataTemplate(fill, tuple(expressions))
 
 
@@ -69,17 +74,19 @@ def with_fields(template: DataTemplate | None, fields: Mapping[str, DataTemplate
     )
 
 
-def _compile(data: Any, expressions: list[CompiledExpression]) -> Callable[[ExpressionScope], Value] | None:
+def _compile(
+    data: Any, expressions: list[CompiledExpression], is_strict: bool
+) -> Callable[[ExpressionScope], Value] | None:
     if type(data) is str:
-        return _compile_text(data, expressions) if "{{" in data else None
+        return _compile_text(data, expressions, is_strict) if "{{" in data else None
     if isinstance(data, list):
-        parts = [_compile(item, expressions) for item in data]
+        parts = [_compile(item, expressions, is_strict) for item in data]
         if not any(parts):
             return None
         rows = list(zip(data, parts, strict=True))
         return lambda scope: [item if part is None else part(scope) for item, part in rows]
     if isinstance(data, dict):
-        fields = {key: _compile(item, expressions) for key, item in data.items()}
+        fields = {key: _compile(item, expressions, is_strict) for key, item in data.items()}
         if not any(fields.values()):
             return None
         entries = [(key, data[key], part) for key, part in fields.items()]
@@ -88,7 +95,7 @@ def _compile(data: Any, expressions: list[CompiledExpression]) -> Callable[[Expr
 
 
 def _compile_text(
-    text: str, expressions: list[CompiledExpression]
+    text: str, expressions: list[CompiledExpression], is_strict: bool
 ) -> Callable[[ExpressionScope], Value] | None:
     pieces = split_template(text)
     expressions += [piece for piece in pieces if isinstance(piece, CompiledExpression)]
@@ -101,10 +108,18 @@ def _compile_text(
             scope.texts[text] = [(only.text, value)]
         return value
 
+    def text_of(piece: CompiledExpression, scope: ExpressionScope) -> str:
+        value = piece.evaluate(scope)
+        if value is None and is_strict and not _EXPECTS_NULL.search(piece.text):
+            shown = piece.text[:200]
+            reject_mistake(
+                f"{{{{ {shown} }}}} is null, which would leave a gap in the text; "
+                f"if it is optional, write {{{{ {shown} ?? '' }}}}"
+            )
+        return to_template_text(value)
+
     def fill(scope: ExpressionScope) -> Value:
-        texts = [
-            piece if isinstance(piece, str) else to_template_text(piece.evaluate(scope)) for piece in pieces
-        ]
+        texts = [piece if isinstance(piece, str) else text_of(piece, scope) for piece in pieces]
         if scope.texts is not None:
             scope.texts[text] = [
                 (None if isinstance(piece, str) else piece.text, each)

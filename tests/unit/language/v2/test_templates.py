@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from node.language.steps.base import StepFailed
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
 from tests.transcripts import transcribed
+from tests.unit.language.v2.step_runs import run_step
 
 NAMES = {"inputs": {"n": 2.0, "name": "Ann", "list": [1.0], "none": None}}
 
@@ -88,3 +90,22 @@ def test_a_value_that_looks_like_a_template_is_a_text() -> None:
     assert template is not None
     filled = template.fill(ExpressionScope({"inputs": {"said": "{{ 1 + 1 }}"}}))
     assert filled == ["{{ 1 + 1 }}", "Hi {{ 1 + 1 }}."]
+
+
+def test_null_within_text_fails_the_step() -> None:
+    with pytest.raises(StepFailed) as raised:
+        run_step("set", {"values": {"header": "Bearer {{ input.token }}"}}, {"token": None})
+    assert raised.value.code == "expression"
+
+
+@pytest.mark.parametrize("expression", ["input.name ?? ''", "input?.name", "input.name == '' ? '!' : null"])
+def test_an_expected_null_within_text_is_empty(expression: str) -> None:
+    values = {"text": f"Hello{{{{ {expression} }}}}."}
+    assert run_step("set", {"values": values}, {"name": None}) == {"text": "Hello."}
+
+
+def test_null_in_a_message_does_not_fail_a_log_step_or_replace_an_error() -> None:
+    assert run_step("log", {"message": "Got {{ input }}"}, None) is None
+    with pytest.raises(StepFailed) as raised:
+        run_step("fail", {"code": "refused", "message": "Refused: {{ input }}"}, None)
+    assert (raised.value.code, raised.value.text) == ("refused", "Refused: ")
