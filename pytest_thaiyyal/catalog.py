@@ -142,6 +142,8 @@ def compile_workflow(
         compiled = language_compiler()(json.dumps(tree).encode(), {own.pin: own, **packages})
     except (RequestInvalid, TooLarge) as error:
         fail("\n".join([f"workflow {workflow_id} is invalid: {problems_text(error)}", *missing]))
+    if mistakes := [f"  {each.path}: {each.message}" for each in compiled.mistakes]:
+        fail("\n".join([f"workflow {workflow_id} is invalid:", *mistakes]))
     control = msgspec.structs.replace(compiled.control, packages=())  # No node has to install them.
     return replace(compiled, control=control, control_bytes=msgspec.msgpack.encode(control))
 

@@ -12,6 +12,7 @@ from rich.text import Text
 from cli.common import exits
 from cli.common.files import read_object
 from cli.ui.output import abbreviate_list, note, one_line, out_console, plain_table, print_json, value_text
+from cli.workflows.findings import SourceFile
 from thaiyyal import files
 from thaiyyal.api.editor.test_runs import SampleVerdict, parse_verdict
 
@@ -31,22 +32,27 @@ def with_inputs(sample: dict[str, Any], inputs: Mapping[str, Any] | None) -> dic
     return sample | {"inputs": {**(sample.get("inputs") or {}), **inputs}}
 
 
-def run_sample_locally(text: str, sample: Mapping[str, Any], modules: Sequence[str]) -> SampleVerdict:
+def run_sample_locally(
+    origin: SourceFile, text: str, sample: Mapping[str, Any], modules: Sequence[str]
+) -> SampleVerdict:
     """Run a workflow on a sample without a node. An invalid workflow or sample ends the command."""
     from msgspec import json
 
     from cli.executions.local_access import LocalAccess
     from cli.executions.local_hosts import LocalHosts
     from cli.executions.local_packages import LocalPackages
-    from cli.executions.local_run import begin_attempt, load_user_types
+    from cli.executions.local_run import begin_attempt, check_plan, load_user_types
     from cli.project.layout import find_project
     from node.api.responses.render import to_json_data
+    from node.coordinator.payload_validation import check_payload
     from node.features.editor.test_runs.sample_runs.local import run_sample
     from node.language.definition import Definition, LoadError
     from node.language.steps.base import Settings
 
     types, local_packages = load_user_types(modules), LocalPackages(find_project())
     packages = local_packages.descriptions_for(text, types)
+    if plan := check_payload(text, types, packages=packages).plan:  # Otherwise the run reports the error.
+        check_plan(origin, plan)
 
     @asynccontextmanager
     async def hosts_for(definition: Definition) -> AsyncIterator[LocalHosts]:

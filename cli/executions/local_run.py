@@ -23,6 +23,7 @@ from cli.executions.local_packages import LocalPackages, unavailable_pin_message
 from cli.project.layout import Project, find_project
 from cli.ui.output import abbreviate_list, meters_text, note
 from cli.ui.wait_notices import waiting_for
+from cli.workflows.findings import SourceFile
 from node.api.ids import new_execution_id
 from node.api.responses.render import execution_json, time_text, to_json_data
 from node.coordinator.clock import SystemClock
@@ -38,9 +39,11 @@ from node.errors import RequestInvalid
 from node.execution_duration import duration_s
 from node.features import schema
 from node.language import codec
-from node.language.analysis.version_hints import version_warnings
+from node.language.analysis.lint import lint_workflow
+from node.language.analysis.mistakes import find_mistakes
 from node.language.definition import Definition, LoadError
 from node.language.loading import loader
+from node.language.loading.source import read_source
 from node.language.messages import SegmentResult, Task
 from node.language.packages.pins import PACKAGE_STEP_HINT, package_step_hint
 from node.language.plan import Plan, compile_plan
@@ -83,11 +86,13 @@ def run_locally(
     allow_localhost: bool | None,
     proxies: Proxies,
     local_packages: LocalPackages | None = None,
+    origin: SourceFile | None = None,
 ) -> Execution:
-    """Run a workflow to completion without a node. An invalid workflow ends the command.
+    """Run a workflow to completion without a node. An invalid workflow ends the command, with its lines in `origin`.
 
     For `allow_http` and `allow_localhost`, None means off, or the setting of `dev` in a project.
     """
+    origin = origin or SourceFile(Path("-"), read_source(text, "json"))
     project, user_types = find_project(), load_user_types(modules)
     local_packages = local_packages or LocalPackages(project)
     packages = local_packages.descriptions_for(text, user_types)
@@ -95,33 +100,28 @@ def run_locally(
     try:
         definition = loader.load(text, registry={**LEVEL1, **user_types}, packages=packages)
     except LoadError as error:
-        problems = [(found.path, found.message) for found in error.problems]
-        if unavailable := next(
-            filter(None, (unavailable_pin_message(text, path) for path, _ in problems)), ""
-        ):
-            raise _invalid_workflow_error(unavailable, [], _NO_PACKAGES) from None
-        hint = _NO_PACKAGES if PACKAGE_STEP_HINT in error.text else ""
-        raise _invalid_workflow_error(error.text, problems, hint) from None
+        for found in error.problems:
+            if unavailable := unavailable_pin_message(text, found.path):
+                raise origin.error([(found.path, unavailable)], _NO_PACKAGES) from None
+        raise _load_error(origin, error) from None
     if any(
         package_step_hint(step.type) and step.type not in definition.step_types for step in definition.steps
     ):
         note(_NO_PACKAGES)  # Language version 1 fails only when it reaches such a step.
     settings = _settings(project, allow_http, allow_localhost)
+    try:
+        plan = compile_plan(definition, settings)
+    except LoadError as error:
+        raise _load_error(origin, error) from None
+    check_plan(origin, plan)
     run: Callable[[Services, LocalAccess], Coroutine[Any, Any, Execution]]
     if definition.level == 1:
-        for found in version_warnings(definition):
-            note(f"warning: {found.path}: {found.message}")
         run = partial(_run_v1, definition, inputs)
     else:
         try:
             compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode(), packages)
-            plan = compile_plan(definition, settings)
             values = None if not inputs else codec.encode(from_json(dict(inputs), from_caller=True))
             bound = compiled.bind(values) if compiled.bind is not None else values
-        except LoadError as error:
-            raise _invalid_workflow_error(
-                error.text, [(found.path, found.message) for found in error.problems]
-            ) from None
         except RequestInvalid as error:
             hint = (
                 input_options_hint((found.path for found in error.problems), text)
@@ -160,6 +160,18 @@ def run_locally(
 
     with local_packages.installed(definition.packages) as folders:
         return asyncio.run(run_with_services(folders))
+
+
+def check_plan(origin: SourceFile, plan: Plan) -> None:
+    """End the command if a workflow has a mistake that a node would refuse, and otherwise print its warnings."""
+    if mistakes := find_mistakes(plan):
+        raise origin.error((each.path, each.message) for each in mistakes)
+    origin.print_warnings(f"{each.path}: {each.message}" for each in lint_workflow(plan))
+
+
+def _load_error(origin: SourceFile, error: LoadError) -> exits.Stop:
+    problems = [(found.path, found.message) for found in error.problems] or [("", error.text)]
+    return origin.error(problems, _NO_PACKAGES if PACKAGE_STEP_HINT in error.text else "")
 
 
 def _settings(project: Project | None, allow_http: bool | None, allow_localhost: bool | None) -> Settings:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from cli.common import exits
 from cli.ui.output import note, one_line
 from node.language.loading.source import WorkflowSource
 from thaiyyal.errors import ApiError
@@ -59,6 +60,11 @@ class SourceFile:
             if line not in self._printed:
                 self._printed.add(line)
                 note(line)
+
+    def error(self, problems: Iterable[tuple[str, str]], hint: str = "") -> exits.Stop:
+        """Return the error that ends a command because of these problems, each a path and a message."""
+        lines = "\n  ".join(self.describe(*each) for each in problems)
+        return exits.Stop(f"{lines}\n{hint}".rstrip(), exits.NOT_OK)
 
     def locate_refusal(self, refusal: ApiError) -> bool:
         """Add the file and lines to a node's error. Return False if the error is not about the definition."""

@@ -228,7 +228,8 @@ class TenantFollower:
         """Continue a wait that a move has cut short. The start has succeeded, so an error only ends the wait."""
         if (wait_s := _left_s(deadline)) > _WAIT_S_MIN:
             with suppress(ThaiyyalError):
-                return replace(await self.get(view.id, wait_s=wait_s), deduplicated=view.deduplicated)
+                later = await self.get(view.id, wait_s=wait_s)
+                return replace(later, deduplicated=view.deduplicated, warnings=view.warnings)
         return view
 
 

@@ -240,6 +240,7 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     )
     combines_starts: bool = False  # It may hold the inputs of other callers.
     calls_total: int | None = None  # None unless it runs a workflow function.
+    warnings: tuple[str, ...] = ()  # Set in the response to a start with an inline workflow.
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):

@@ -210,14 +210,22 @@ def command(
 
         async def run_sample_on_node(client: Client) -> SampleVerdict:
             if workflow_id is None:
-                return await client.test_runs.on_sample(text or "", sample)
+                assert origin is not None
+                assert text is not None
+                report = await client.validate(
+                    text
+                )  # A test run also accepts the mistakes of stored versions.
+                if report["problems"]:
+                    raise origin.error((each["path"], each["message"]) for each in report["problems"])
+                origin.print_warnings(f"{each['path']}: {each['message']}" for each in report["warnings"])
+                return await client.test_runs.on_sample(text, sample)
             registered = await client.get_workflow(workflow_id, version=version)
             given = with_inputs(sample, apply_declared_types(pairs, registered.payload))
             return await client.test_runs.on_sample(registered.payload or {}, given)
 
         finish_test_run(
-            run_sample_locally(text, sample, modules)
-            if local and text
+            run_sample_locally(origin, text, sample, modules)
+            if local and origin and text
             else call_node(addresses, run_sample_on_node),
             as_json=as_json,
         )
@@ -235,6 +243,7 @@ def command(
             allow_localhost=allow_localhost,
             proxies=proxies_of(http_proxy),
             local_packages=local_packages,
+            origin=origin,
         )
         finish(execution, None, as_json=as_json)
         return

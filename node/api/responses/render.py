@@ -178,6 +178,8 @@ def execution_json(view: ExecutionView) -> bytes:
         parts.append(b',"restarted_from":"%b"' % view.restarted_from.encode())
     if view.deduplicated:
         parts.append(b',"deduplicated":true')
+    if view.warnings:
+        parts += [b',"warnings":', _encode(view.warnings)]
     if view.signal is not None:
         parts += [b',"signal":', _encode({"taken": view.signal.taken, "waits": view.signal.waits})]
     parts.append(b"}\n")

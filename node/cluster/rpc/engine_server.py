@@ -78,6 +78,7 @@ class _StartOutcome(msgspec.Struct, gc=False):
     view: ExecutionView | None = None
     deduplicated: bool = False
     error: ThaiyyalError | None = None
+    warnings: tuple[str, ...] = ()
 
 
 _NO_EFFECT: Final = (NotLeader, Unavailable, OutcomeUnknown, WrongPartition)
@@ -300,7 +301,7 @@ class EngineServer:
         elif isinstance(result, ThaiyyalError):
             self._starts.complete(key, _StartOutcome(error=result))
         else:
-            outcome = _StartOutcome(result.id, result, result.deduplicated)
+            outcome = _StartOutcome(result.id, result, result.deduplicated, None, result.warnings)
             self._starts.complete(key, outcome, late=_StartOutcome(result.id, None, result.deduplicated))
 
     async def _start_response(
@@ -325,8 +326,8 @@ class EngineServer:
                 if view is None:
                     raise
                 waited = False
-        if view.deduplicated != outcome.deduplicated:
-            view = msgspec.structs.replace(view, deduplicated=outcome.deduplicated)
+        if view.deduplicated != outcome.deduplicated or outcome.warnings:
+            view = msgspec.structs.replace(view, deduplicated=outcome.deduplicated, warnings=outcome.warnings)
         return wire.StartResponse(view, None, waited)
 
     # ---- mutations -----------------------------------------------------------------------------------------

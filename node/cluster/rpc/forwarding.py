@@ -519,7 +519,7 @@ class ClusterEngine:
             later = await self.get(view.id, wait_s=tries.wait_left())
         except ThaiyyalError:
             return view
-        return msgspec.structs.replace(later, deduplicated=view.deduplicated)
+        return msgspec.structs.replace(later, deduplicated=view.deduplicated, warnings=view.warnings)
 
     # ---- reading ----------------------------------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -83,6 +83,9 @@ from node.values.policy_keys import (
     require_supplied_keys,
 )
 from node.values.references import ReferenceInvalid
+
+_WARNINGS_MAX: Final = 20
+"""The most warnings in the response to one start. Every item of a batch can have them."""
 
 
 class StartHandler:
@@ -202,6 +205,7 @@ class StartHandler:
         self, requests: Sequence[StartRequest], wait_s: float
     ) -> list[ExecutionView | ThaiyyalError]:
         call = PendingCall(len(requests), self._loop, waits=wait_s > 0, watch=self._waiters.watch)
+        warned: list[tuple[int, CompiledDefinition]] = []
         for slot, request in enumerate(requests):
             if slot and not slot % SLICE_UNITS:
                 await self._proposer.loop_share.take(SLICE_UNITS)
@@ -210,7 +214,9 @@ class StartHandler:
                     homes.check_caller(request.by)
                 refusal = self.refusal(request.tenant, only_signals=request.only_signals)
                 if refusal is None:
-                    await self._submit_start(call, slot, request)
+                    compiled = await self._submit_start(call, slot, request)
+                    if request.workflow is not None and compiled is not None and compiled.warnings:
+                        warned.append((slot, compiled))
                 else:
                     call.settle(slot, await self._signal_without_start(request, refusal))
             except ThaiyyalError as error:
@@ -221,6 +227,10 @@ class StartHandler:
             if slot and not slot % SLICE_UNITS:
                 await self._proposer.loop_share.take(SLICE_UNITS)
             results[slot] = await self._start_result(requests[slot], result, wait_s)
+        for slot, compiled in warned:
+            if type(view := results[slot]) is ExecutionView:
+                texts = [f"{each.path}: {each.message}" for each in compiled.warnings[:_WARNINGS_MAX]]
+                results[slot] = replace(view, warnings=tuple(texts))
         return results
 
     async def _signal_without_start(self, request: StartRequest, refusal: ThaiyyalError) -> Any:
@@ -278,7 +288,8 @@ class StartHandler:
         *,
         put: bool = False,
         may_start: bool = True,
-    ) -> None:
+    ) -> CompiledDefinition | None:
+        """Propose a start. Return its definition, unless it repeats an earlier start of a registered workflow."""
         if request.idempotency_key is not None and request.idempotency_key[:1] == '"':
             request = replace(
                 request, idempotency_key=self._normalize_key(request.tenant, request.idempotency_key)
@@ -293,7 +304,7 @@ class StartHandler:
             await self._check_repeated(request, request.workflow_id)
             digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
             self._submit_repeated(call, slot, request, digest)
-            return
+            return None
         label, draw, drawn_by = "", NO_DRAW, ""
         if request.workflow is not None:
             compiled = self._definition_cache.cached(request.workflow)
@@ -388,6 +399,7 @@ class StartHandler:
             request.owner if request.is_failure_handler else "",
         )
         self._proposer.submit(command, size=size, first=first, waiter=call, slot=slot, caller=request.by)
+        return compiled
 
     def _bind_inputs(
         self, request: StartRequest, compiled: CompiledDefinition, workflow_id: str, drawn_by: str

@@ -114,6 +114,12 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "True if an earlier request with the same idempotency key started this execution, or "
                 "if `use_existing` returned it.",
             },
+            "warnings": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Returned in the response to a start with an inline workflow: its first 20 warnings, "
+                "each as `PATH: message`.",
+            },
             "signal": {
                 **object_of({"taken": {"type": "boolean"}, "waits": {"type": "array", "items": TEXT}}),
                 "description": "Returned in the response to a signal. `taken` is true if a waiting step received the "
@@ -132,6 +138,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "origin",
             "started_by",
             "deduplicated",
+            "warnings",
             "workflow_label",
             "expected_end",
             "waited_for_regions_s",

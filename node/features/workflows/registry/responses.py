@@ -47,8 +47,8 @@ class WorkflowResponse(Struct, frozen=True, kw_only=True):
     warnings: Annotated[
         OmitIfEmpty[tuple[str, ...]],
         Doc(
-            "Registration warnings: steps whose `resources` no node provides, concurrency keys that other "
-            "workflows may share, and strings that expressions use as numbers."
+            "Returned by a registration: the warnings of validation, each as `PATH: message`, and the steps whose "
+            "`resources` no node provides."
         ),
     ]
 
