@@ -210,6 +210,8 @@ export interface Workflow {
   newest_version?: number
   releasing_version?: number | null
   workflow?: Definition
+  /** Set in the response to a registration, as `PATH: message`. */
+  warnings?: string[]
 }
 
 export const ENDED: ReadonlySet<string> = new Set(["completed", "failed", "cancelled", "terminated"])
@@ -582,14 +584,13 @@ export async function send<T>(
 export const post = <T = unknown>(path: string, body: unknown = {}, options?: RequestOptions) =>
   send<T>("POST", path, body, options)
 
-/** Validate a YAML workflow on the node, and return the parsed definition with its errors and warnings. */
+/** Validate a YAML workflow on the node, and return the parsed definition with its errors. */
 export async function readYaml(text: string) {
   const init = { method: "POST", headers: { "Content-Type": "application/yaml" }, body: text }
   const responseBody = await (await apiFetch("/v1/workflows:validate", init)).text()
   return fromJson(responseBody) as unknown as {
     workflow: Definition | null
     problems: ProblemLocation[]
-    warnings: ProblemLocation[]
   }
 }
 

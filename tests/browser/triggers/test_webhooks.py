@@ -201,14 +201,14 @@ def test_editing_preserves_hidden_fields_and_concurrent_changes(page: Page, clie
     assert json.loads(run_example(page, "new value"))["execution_id"]
 
 
-def test_the_form_asks_for_a_mapping_of_required_inputs(page: Page, client: SyncClient) -> None:
+def test_the_form_maps_request_fields_to_inputs(page: Page, client: SyncClient) -> None:
     open_webhook(page, client, "taken")
     page.goto("/#/triggers?new=webhook")
     name = page.get_by_label("Name", exact=True)
     name.fill("taken")
     page.get_by_label("Workflow", exact=True).select_option("order")
     mapping = page.get_by_label("Input mapping")
-    expect(mapping).to_have_accessible_description(re.compile("required inputs: order_id"))
+    expect(mapping).to_have_accessible_description(re.compile("field of the same name"))
     mapping.select_option("custom")
     page.get_by_label("order_id *").fill("{{ request.body.id }}")
     page.get_by_label("Response status").fill("200")

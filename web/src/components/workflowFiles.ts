@@ -1,10 +1,10 @@
 /** Reads workflow files, either exported from the Thaiyyal editor or written in JSON or YAML. */
 
-import { type Definition, type Json, type ProblemLocation, post, readYaml } from "../api"
+import { type Definition, type Json, readYaml } from "../api"
 import { fromJson, isLongNumber, textOf } from "../json"
 import { decodeText } from "./textDecoding"
 import { go } from "../route"
-import { type ValidationIssue, toValidationIssue } from "./useValidation"
+import type { ValidationIssue } from "./useValidation"
 
 export const WORKFLOW_FILE_TYPES = ".json,.yaml,.yml,.py,application/json,application/yaml"
 
@@ -17,38 +17,26 @@ interface ParsedWorkflow {
 /** Read a file as a definition that the canvas can show. */
 export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
   const { text, note } = decodeText(new Uint8Array(await file.arrayBuffer()))
-  const { definition, warnings } = await parseWorkflowText(text, file.name)
+  const { definition, warnings } = await parseWorkflowText(text)
   return {
     definition,
     warnings: note ? [{ step: "", field: "", path: "", message: note }, ...warnings] : warnings,
   }
 }
 
-/** Parse text as a definition that the canvas can show. `name` identifies the source in warnings. */
-export async function parseWorkflowText(text: string, name: string): Promise<ParsedWorkflow> {
-  const { definition, warnings } = await read(text, name)
+/** Parse text as a definition that the canvas can show. */
+export async function parseWorkflowText(text: string): Promise<ParsedWorkflow> {
+  const { definition, warnings } = await read(text)
   const deduplicated = withUniqueIds(definition)
   return { ...deduplicated, warnings: [...deduplicated.warnings, ...warnings] }
 }
 
 /** Parse JSON or YAML, and throw if it is invalid. The node parses YAML, so that the result matches the CLI. */
-async function read(text: string, name: string): Promise<ParsedWorkflow> {
+async function read(text: string): Promise<ParsedWorkflow> {
   if (/^\s*[{[]/.test(text)) return normalizeDefinition(fromJson(text))
-  const { workflow, problems, warnings: yamlWarnings } = await readYaml(text)
+  const { workflow, problems } = await readYaml(text)
   if (!workflow) throw new Error(problems[0].message)
-  const { definition, warnings } = normalizeDefinition(workflow)
-  const same = await post<{ warnings: ProblemLocation[] }>("/v1/workflows:validate", { workflow })
-  const known = new Set(same.warnings.map(({ path, message }) => `${path} ${message}`))
-  const own = yamlWarnings.filter(({ path, message }) => !known.has(`${path} ${message}`))
-  return {
-    definition,
-    warnings: [
-      ...warnings,
-      ...own.map(({ line, ...place }) =>
-        toValidationIssue({ ...place, message: `in line ${line} of ${name}: ${place.message}` }, definition),
-      ),
-    ],
-  }
+  return normalizeDefinition(workflow)
 }
 
 const isList = (value: unknown): value is object[] =>

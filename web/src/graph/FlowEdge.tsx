@@ -4,6 +4,7 @@ import { BaseEdge, type EdgeProps } from "@xyflow/react"
 import { memo } from "react"
 import type { Json } from "../api"
 import type { Route } from "./edgeRouting"
+import { ALWAYS_PORT } from "./layout"
 import type { StepRunDisplay } from "./StepNode"
 
 /** Return the output port that a step's result selects, if any. */
@@ -24,7 +25,7 @@ export function edgeStatusClass(
     targetStatus !== undefined &&
     targetStatus !== "skipped" &&
     targetStatus !== "pending" &&
-    !(port && source?.port !== undefined && source.port !== port)
+    !(port && port !== ALWAYS_PORT && source?.port !== undefined && source.port !== port)
   return isTaken ? "taken" : targetStatus === "skipped" || sourceStatus === "skipped" ? "unused" : ""
 }
 

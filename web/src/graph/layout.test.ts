@@ -95,9 +95,9 @@ test("ports are those that the engine takes at that level", () => {
     "a",
     "default",
   ])
-  expect(of("approval", 2)).toEqual(["approved", "rejected", "timeout", "error"])
+  expect(of("approval", 2)).toEqual(["approved", "rejected", "timeout", "always", "error"])
   expect(of("approval", 2, { choices: ["refund", "voucher"], remind: "1h" }).join()).toBe(
-    "refund,voucher,remind,timeout,error",
+    "refund,voucher,remind,timeout,always,error",
   )
 })
 

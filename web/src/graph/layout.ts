@@ -255,6 +255,8 @@ function wrapIntoRows(positions: Positions, anchors: Positions): Positions {
 
 /** The unnamed port. Its edges are taken whenever the step succeeds. */
 export const DEFAULT_PORT = ""
+/** The port that replaces the unnamed one on a step that chooses between ports, in language version 2. */
+export const ALWAYS_PORT = "always"
 /** The error port of every step in language version 2. It is drawn below the step, so `portsOf` omits it. */
 export const ERROR_PORT = "error"
 /** The label of the error port. It is below the step, and ends `offset` pixels to the left of the port. */
@@ -281,6 +283,16 @@ export const bodyPortOf = ({ type }: WorkflowNode, level: number) =>
 /** Return the port at which an edge is drawn. On a loop, the unnamed port is shown as `done`. */
 export const renderedPortOf = (edge: OutgoingEdge, source: WorkflowNode, level: number) =>
   portOf(edge) || (bodyPortOf(source, level) ? "done" : DEFAULT_PORT)
+
+const UNCHOSEN_PORTS = new Set([DEFAULT_PORT, ALWAYS_PORT, ERROR_PORT, UNDO_PORT])
+
+/** Return whether a step chooses between ports, so that the node refuses an edge from it that names none. */
+export function choosesPort(node: WorkflowNode, outgoing: OutgoingEdge[], level: number): boolean {
+  if (level !== 2) return false
+  if (node.type === "wait_signal") return node.data?.timeout != null
+  if (ownPortsOf(node, level).length) return ["condition", "switch", "approval"].includes(node.type!)
+  return outgoing.some((edge) => !UNCHOSEN_PORTS.has(portOf(edge) ?? DEFAULT_PORT)) // its result names the port
+}
 
 function ownPortsOf(node: WorkflowNode, level: number): string[] {
   const { type } = node
@@ -317,16 +329,21 @@ export function portsOf(node: WorkflowNode, outgoing: OutgoingEdge[], level: num
   const named = outgoing.map((edge) => renderedPortOf(edge, node, level))
   const own = ownPortsOf(node, level)
   const ports = new Set([
-    ...(!own.length || named.includes(DEFAULT_PORT) ? [DEFAULT_PORT] : []),
+    ...(named.includes(DEFAULT_PORT) ? [DEFAULT_PORT] : []),
+    ...(own.length ? [] : [choosesPort(node, outgoing, level) ? ALWAYS_PORT : DEFAULT_PORT]),
     ...own,
     ...named.filter((port) => port !== UNDO_PORT && (level !== 2 || port !== ERROR_PORT)),
   ])
   return [...ports]
 }
 
-/** Return all output ports of a step, including the error port. */
+/** Return all output ports of a step, including the error port, and `always` even if no edge uses it. */
 export const allPortsOf = (node: WorkflowNode, outgoing: OutgoingEdge[], level: number) => [
-  ...new Set([...portsOf(node, outgoing, level), ...(level === 2 ? [ERROR_PORT] : [])]),
+  ...new Set([
+    ...portsOf(node, outgoing, level),
+    ...(choosesPort(node, outgoing, level) ? [ALWAYS_PORT] : []),
+    ...(level === 2 ? [ERROR_PORT] : []),
+  ]),
 ]
 
 /** Return the ports, with the connected ones sorted by their targets' positions so that edges do not cross. */
@@ -361,7 +378,7 @@ export const continuationPortOf = (node: WorkflowNode, level: number) =>
 
 /** Return the label that is shown next to a port. */
 export function portName(port: string, ports: string[]): string {
-  if (port === DEFAULT_PORT) return ports.length > 1 ? "always" : ""
+  if (port === DEFAULT_PORT) return ports.length > 1 ? "any" : ""
   return port.length > PORT_NAME_MAX ? `${port.slice(0, PORT_NAME_MAX - 1)}…` : port
 }
 

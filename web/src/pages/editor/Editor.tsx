@@ -2,10 +2,11 @@
 
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
+import type { Definition } from "../../api"
 import { RevealScope } from "../../masks/RevealScope"
 import { showToast } from "../../components/basics"
 import { LanguageVersionContext } from "../../components/fields/Fields"
-import { useValidation } from "../../components/useValidation"
+import { useValidation, type ValidationIssue } from "../../components/useValidation"
 import { href, useRoute } from "../../route"
 import { usePermission } from "../../session"
 import { selectionOf, withSelection } from "./canvas/selection"
@@ -54,9 +55,17 @@ function EditorContent(start: EditorOptions) {
   const { known, schema } = useCatalogue(graph.rest)
   const definition = useMemo(() => definitionOf(graph), [graph])
   const checked = useValidation(definition, true)
+  /** The problems that only a save can find, such as a conflict with another workflow. The next edit clears them. */
+  const [refusal, setRefusal] = useState<{ definition: Definition; issues: ValidationIssue[] }>()
   const verdict = useMemo(
-    () => checked && { ...checked, warnings: [...(warnings ?? []), ...checked.warnings] },
-    [checked, warnings],
+    () =>
+      checked && {
+        ...checked,
+        errors:
+          !checked.errors.length && refusal?.definition === definition ? refusal.issues : checked.errors,
+        warnings: [...(warnings ?? []), ...checked.warnings],
+      },
+    [checked, warnings, refusal, definition],
   )
   const level = graph.rest.language === 2 ? 2 : 1
   const types = useMemo(() => typesForLanguage(known?.step_types ?? [], level), [known, level])
@@ -99,7 +108,7 @@ function EditorContent(start: EditorOptions) {
     redo,
   }
   const steps = useCanvasActions(editing)
-  const errors = verdict?.errors ?? []
+  const errors = checked?.errors ?? []
   const canRun = !errors.length && graph.steps.length > 0
 
   useEffect(() => {
@@ -185,6 +194,14 @@ function EditorContent(start: EditorOptions) {
             draft={draft}
             definition={definition}
             addsTrigger={dialog === "save for trigger"}
+            onRefused={(issues) => {
+              const [{ step, message }] = issues
+              setRefusal({ definition, issues })
+              setDialog(undefined)
+              if (step) choose(step)
+              else setGraph((before) => withSelection(before, {}))
+              showToast(`Cannot save: ${step} ${message}`, { bad: true })
+            }}
             onClose={() => setDialog(undefined)}
           />,
         )}

@@ -88,9 +88,10 @@ export function WorkflowForm() {
       />
       <SelectField
         label="Language version"
-        value={String(level)}
-        onText={(text) => set("language", text === "2" ? 2 : undefined)}
+        value={rest.language === undefined ? "" : String(level)}
+        onText={(text) => set("language", Number(text))}
         options={[
+          ...(rest.language === undefined ? [["", "Not set: runs as version 1"] as [string, string]] : []),
           ["1", "1: compatible with the original engine"],
           ["2", "2: parallel steps, signals, loops, strict validation"],
         ]}

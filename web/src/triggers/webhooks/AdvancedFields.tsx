@@ -3,10 +3,9 @@
 import { useState } from "react"
 import { renderInlineCode } from "../../components/basics"
 import { CollapsibleFields } from "../../components/fields/CollapsibleFields"
-import { inputsOf, LinesField } from "../../components/fields/Fields"
+import { LinesField } from "../../components/fields/Fields"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { useStartDefinition } from "../../releases/useStartDefinition"
-import { startsWorkflow } from "../BusinessKeyFields"
 import { ConcurrencyFields } from "../commonFields"
 import { InputMapping } from "../InputMapping"
 import { defaultStatusOf, type WebhookDefinition } from "./types"
@@ -32,36 +31,24 @@ export function AdvancedFields({ definition, onChange, problemIn }: AdvancedFiel
   const { workflow, version, inputs } = definition
   const { data: target } = useStartDefinition(workflow, version)
   const [hasValues] = useState(FIELDS.some((field) => definition[field] !== undefined))
-  const unmapped = (target && !inputs && startsWorkflow(definition) ? inputsOf(target) : [])
-    .filter(([name, input]) => name !== "request" && input.required && input.default === undefined)
-    .map(([name]) => name)
   return (
-    <CollapsibleFields
-      title="Advanced"
-      hasValues={hasValues}
-      isWrong={unmapped.length > 0 || FIELDS.some(problemIn)}
-    >
+    <CollapsibleFields title="Advanced" hasValues={hasValues} isWrong={FIELDS.some(problemIn)}>
       <SelectField
         label="Input mapping"
         value={inputs ? "custom" : ""}
         onText={(mode) => onChange({ inputs: mode ? {} : undefined })}
         options={[
-          ["", "Pass the whole request"],
+          ["", "Fill inputs from the body"],
           ["custom", "Map request fields to inputs"],
         ]}
         hint={
           !inputs &&
           renderInlineCode(
-            "The workflow gets `inputs.request`, with `method`, `headers`, `query` and `body`.",
+            "Each declared input gets the body's field of the same name. " +
+              "`inputs.request` has `method`, `headers`, `query` and `body`.",
           )
         }
-        problem={
-          inputs
-            ? undefined
-            : unmapped.length
-              ? `The workflow has required inputs: ${unmapped.join(", ")}. Map request fields to them.`
-              : problemIn("inputs")
-        }
+        problem={inputs ? undefined : problemIn("inputs")}
       />
       {inputs && target && (
         <InputMapping

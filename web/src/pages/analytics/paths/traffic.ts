@@ -12,6 +12,7 @@ import {
   renderedPortOf,
   ERROR_PORT,
   languageVersionOf,
+  ALWAYS_PORT,
   DEFAULT_PORT,
   portsOf,
 } from "../../../graph/layout"
@@ -52,7 +53,9 @@ export function estimateTraffic(
   const [edges, level] = [definition.edges ?? [], languageVersionOf(definition)]
   const nodes = new Map((definition.nodes ?? []).map((node) => [node.id, node]))
   const nodeOf = (id: string) => nodes.get(id) ?? { id }
-  const portOf = (edge: WorkflowEdge) => renderedPortOf(edge, nodeOf(edge.source), level)
+  // An edge from `always` is taken whenever an edge without a port would be.
+  const portOf = (edge: WorkflowEdge) =>
+    edge.sourceHandle === ALWAYS_PORT ? DEFAULT_PORT : renderedPortOf(edge, nodeOf(edge.source), level)
   const outgoing = groupBySource(edges)
   const incoming = groupBySource(edges.map((edge) => ({ source: edge.target, edge })))
   const isOnlyIncoming = (edge: WorkflowEdge) => incoming.get(edge.target)!.length === 1

@@ -2,7 +2,7 @@
 
 import { Plus } from "lucide-react"
 import { isUndoEdge } from "../../../graph/handlers"
-import { allPortsOf, bodyPortOf, renderedPortOf, DEFAULT_PORT } from "../../../graph/layout"
+import { allPortsOf, bodyPortOf, choosesPort, renderedPortOf, DEFAULT_PORT } from "../../../graph/layout"
 import type { EditorEdge } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { Panel } from "../Panel"
@@ -19,8 +19,12 @@ export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActio
       edges: before.edges.map((one) => (one.id === edge.id ? { ...one, sourceHandle: port || null } : one)),
     }))
   const source = graph.steps.find(({ id }) => id === edge.source)?.data.node ?? { id: edge.source }
-  const ports = allPortsOf(source, outgoingEdges(graph, edge.source), level).filter(
-    (port) => port !== DEFAULT_PORT,
+  const outgoing = outgoingEdges(graph, edge.source)
+  const ports = allPortsOf(source, outgoing, level).filter((port) => port !== DEFAULT_PORT)
+  const needsPort = choosesPort(
+    source,
+    outgoing.filter((one) => one !== edge),
+    level,
   )
   if (isUndoEdge(edge))
     return (
@@ -35,14 +39,20 @@ export function EdgeForm({ edge, steps }: { edge: EditorEdge; steps: CanvasActio
         <select
           id="port"
           value={renderedPortOf(edge, source, level)}
+          aria-invalid={needsPort && !edge.sourceHandle}
           onChange={({ target }) => onChange(target.value)}
         >
-          {!bodyPortOf(source, level) && <option value="">Any (the step succeeds)</option>}
+          {!needsPort
+            ? !bodyPortOf(source, level) && <option value="">Any (the step succeeds)</option>
+            : !edge.sourceHandle && <option value="">Select a port</option>}
           {ports.map((port) => (
             <option key={port}>{port}</option>
           ))}
         </select>
-        <small>{level === 2 && "The error port is used when the step fails."}</small>
+        <small>
+          {needsPort && "The always port is used whichever port the step chooses. "}
+          {level === 2 && "The error port is used when the step fails."}
+        </small>
       </div>
       <button onClick={({ currentTarget }) => steps.offer({ into: edge.id }, pointBelow(currentTarget))}>
         <Plus size={13} aria-hidden="true" /> Insert step

@@ -66,7 +66,7 @@ export function StepEdges({ step, steps }: { step: string; steps: CanvasActions 
                 ? "on undo"
                 : level === 2 && port === ERROR_PORT
                   ? ERROR_LABEL.text
-                  : port || (ports.length > 2 ? "always" : "next")}
+                  : port || (ports.length > 2 ? "any" : "next")}
             </span>
             <ul>
               {edges.slice(0, LISTED_MAX).map(({ id, target }) => (

@@ -15,6 +15,7 @@ import { importFile, isForeign } from "../importers/foreignFormats"
 import { useImport } from "../importers/useImport"
 import { initialDataOf } from "../steps/catalogue"
 import { normalizeForCanvas } from "../editHistory"
+import { edgesWithoutPort } from "../namedPorts"
 import { type InsertionPoint, withNewStep, withoutSelection } from "./graphEdits"
 import { occupiedBoxes } from "./boxes"
 import { selectionOf, withSelection } from "./selection"
@@ -122,6 +123,8 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
       showToast(
         `The pasted steps use language version ${fragment.language ?? 1}, but this workflow uses version ${level}. Check them for validation errors.`,
       )
+    else if (edgesWithoutPort(toEditorGraph(fragment)).length)
+      showToast("Some pasted edges named no port, so they now use their step's first port. Check them.")
   }
   const paste = async (text: string) => {
     if (!looksLikeWorkflow(text)) {
@@ -129,7 +132,7 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
       return
     }
     try {
-      const { definition, warnings } = await parseWorkflowText(text, "the pasted text")
+      const { definition, warnings } = await parseWorkflowText(text)
       await insert(definition, warnings)
     } catch (error) {
       showToast(`Could not paste: ${(error as Error).message}`, { bad: true })

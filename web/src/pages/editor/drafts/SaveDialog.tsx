@@ -4,20 +4,24 @@ import { useState } from "react"
 import { apiPath, type Definition, get, post, type Problem, type Workflow } from "../../../api"
 import { brief, bytes } from "../../../format"
 import { useQuery } from "../../../live"
-import { Dialog, ProblemNote } from "../../../components/basics"
+import { Dialog, ProblemNote, showToast } from "../../../components/basics"
 import { Form } from "../../../components/Form"
 import { listOf, useAllRows } from "../../../components/pagination"
 import { CheckField } from "../../../components/fields/SimpleFields"
 import { TextArea } from "../../../components/fields/TextArea"
+import { toValidationIssue, type ValidationIssue } from "../../../components/useValidation"
 import { countBrokenCallers, Callers, useCompatibility } from "../../../releases/Callers"
 import { type Labels, LIVE, versionStatusOf, versionUrl } from "../../../releases/labels"
 import { go } from "../../../route"
-import { isSameVersion, planSave, type RemoteVersions, describeSave } from "./savePlan"
+import { isSameVersion, planSave, type RemoteVersions, describeSave, describeWarning } from "./savePlan"
 import { areEquivalent, withoutPins } from "./merge"
 import { MergeReview, useMerge } from "./MergeReview"
 import type { DraftHistory } from "./useDraftHistory"
 
 const WORKFLOWS = listOf<Workflow>("workflows")
+/** Matches the path of a problem that the editor can show at a step or at a field of the workflow. */
+const DEFINITION_PATH = /^(nodes|edges|policy|inputs)[.[]/
+const WARNING_TOASTS_MAX = 3
 
 const RELEASE_MODES = {
   live: "Immediately",
@@ -42,10 +46,12 @@ interface SaveProps {
   definition: Definition
   /** Whether to continue with the "Add trigger" dialog after saving. */
   addsTrigger: boolean
+  /** Receives the problems of a definition that the node has refused. */
+  onRefused: (issues: ValidationIssue[]) => void
   onClose: () => void
 }
 
-export function SaveDialog({ draft, definition, addsTrigger, onClose }: SaveProps) {
+export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose }: SaveProps) {
   const { base } = draft.editHistory
   const { rows } = useAllRows("/v1/workflows", WORKFLOWS)
   const suggestedId = base?.id ?? definition.workflow_id ?? ""
@@ -126,8 +132,15 @@ export function SaveDialog({ draft, definition, addsTrigger, onClose }: SaveProp
         release: mode === "steps" ? version : undefined,
         add: addsTrigger ? "trigger" : undefined,
       })
+      for (const text of saved.warnings?.slice(0, WARNING_TOASTS_MAX) ?? [])
+        showToast(describeWarning(text, toSave))
       return describeSave(saved, current, mode !== "live")
     } catch (error) {
+      const places = (error as Problem).places?.filter(({ path }) => DEFINITION_PATH.test(path)) ?? []
+      if (places.length) {
+        onRefused(places.map((place) => toValidationIssue(place, toSave)))
+        return ""
+      }
       if ((error as Problem).code === "callers_break") callers.reload()
       if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
       const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), mergesStaged)

@@ -1,6 +1,6 @@
 /** Pure functions that decide how a save relates to live, staged, releasing and rolled-back versions. */
 
-import type { Workflow } from "../../../api"
+import type { Definition, Workflow } from "../../../api"
 
 /** Compare version numbers and hashes. A draft that an API client wrote has no hash to compare. */
 export const isSameVersion = (one: Workflow, base: Workflow) =>
@@ -63,3 +63,7 @@ export function describeSave(saved: Workflow, before: Workflow | undefined, isSt
       : `This is the same as version ${version}, which is now live`
   return `This is the same as version ${version}${saved.turned_back ? ", which was rolled back" : ""}. ${stays}`
 }
+
+/** Return the message for a warning of a save, which names the step instead of its index. */
+export const describeWarning = (text: string, { nodes }: Definition) =>
+  `Warning: ${text.replace(/^nodes\[(\d+)\]\S*:/, (path, index) => (nodes?.[index] ? `${nodes[index].id}:` : path))}`

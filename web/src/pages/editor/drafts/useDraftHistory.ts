@@ -8,6 +8,7 @@ import { showToast } from "../../../components/basics"
 import type { ValidationIssue } from "../../../components/useValidation"
 import { definitionOf, type EditorGraph } from "../editorGraph"
 import { createHistory, recordChange, redoChange, restoreGraph, undoChange } from "../editHistory"
+import { withNamedPorts } from "../namedPorts"
 import { DraftSession } from "./draftSession"
 import { isSameVersion } from "./savePlan"
 import { isDeepEqual } from "./merge"
@@ -61,7 +62,9 @@ export function useDraftHistory({ latest, beginning, copy, onDraft }: EditorOpti
           return present === before.present ? before : { ...before, present }
         }),
       change: (name: string, next: (before: EditorGraph) => EditorGraph, warnings?: ValidationIssue[]) =>
-        draftSession.update((before) => recordChange(before, name, next(before.present), warnings)),
+        draftSession.update((before) =>
+          recordChange(before, name, withNamedPorts(before.present, next(before.present)), warnings),
+        ),
       undo: () => draftSession.update(undoChange),
       redo: () => draftSession.update(redoChange),
       /** Continue with the merged definition, based on a newer version. */

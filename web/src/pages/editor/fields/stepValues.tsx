@@ -3,6 +3,7 @@
 import { createContext, type ReactNode, use, useEffect, useMemo, useRef, useState } from "react"
 import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
 import { isUndoEdge } from "../../../graph/handlers"
+import { ALWAYS_PORT } from "../../../graph/layout"
 import { useQuery } from "../../../live"
 import type { EditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
@@ -84,7 +85,9 @@ function withPlaceholders(look: StepScope, graph: EditorGraph, step: string, typ
   const inputOf = (id: string | undefined): Json | undefined => {
     const edge = edgeInto(id)
     if (edge && isUndoEdge(edge)) return compensationInput(placeholders.get(edge.source))
-    return edge && !edge.sourceHandle ? placeholders.get(edge.source) : undefined
+    return edge && (edge.sourceHandle ?? ALWAYS_PORT) === ALWAYS_PORT
+      ? placeholders.get(edge.source)
+      : undefined
   }
   const loop = graph.steps.find(({ id }) => id === enclosingLoop(graph, step))?.data.node
   const loopInput = inputOf(loop?.id)

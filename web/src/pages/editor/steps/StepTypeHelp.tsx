@@ -1,7 +1,7 @@
 /** The help in a step's panel: the purpose of its type, its side effects, and an example. */
 
 import type { Json, WorkflowNode } from "../../../api"
-import { portsOf } from "../../../graph/layout"
+import { ALWAYS_PORT, portsOf } from "../../../graph/layout"
 import { describeSchemaType } from "../../../packages/api"
 import { renderInlineCode, Collapsible, showToast } from "../../../components/basics"
 import { useEditor } from "../editorContext"
@@ -21,7 +21,9 @@ export function StepTypeHelp({ node, onChange }: StepTypeHelpProps) {
   const called = own.name === "task" ? typeNamed(types, node.data?.step) : undefined
   const type = called?.user ? called : own
   const ports =
-    own.ports?.length === 0 ? [] : portsOf(node, [], level).filter((port) => port && port !== "error")
+    own.ports?.length === 0
+      ? []
+      : portsOf(node, [], level).filter((port) => port && port !== "error" && port !== ALWAYS_PORT)
   const hasSideEffects = !type.outside.startsWith("Nothing")
   const canApplyExample = !type.user && own.name !== "task" && Object.keys(type.example).length > 0
   const applyExample = () => {

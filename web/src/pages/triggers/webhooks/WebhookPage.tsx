@@ -104,9 +104,7 @@ function Settings({ definition }: { definition: WebhookDefinition }) {
         {definition.unsigned_get && ", except for GET"}
       </Fact>
       {secrets.length > 0 && <Fact name="Signing secret">{secrets.join(", ")}</Fact>}
-      <Fact name="Inputs">
-        {inputs ? Object.keys(inputs).join(", ") || "None" : <code>inputs.request</code>}
-      </Fact>
+      <Fact name="Inputs">{inputs ? Object.keys(inputs).join(", ") || "None" : "From the body"}</Fact>
       <Fact name="Default response">
         {definition.wait_for_result
           ? "Workflow result"
