@@ -38,6 +38,7 @@ from node.language.v2.ports import named_ports
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
+from node.language.v2.steps.query_templates import compile_query_template
 from node.language.v2.steps.respond import RESPOND
 from node.language.v2.steps.url_templates import compile_url_template
 from node.language.values import from_json
@@ -275,11 +276,14 @@ class _Loader:
         for name, value in list(templated.items()):
             try:
                 compile_template(value)
+                own = None
                 if kinds.get(name) == "address" and type(value) is str:
-                    url_template = compile_url_template(value, is_relative=data.get("client") is not None)
-                    if url_template is not None:
-                        url_templates[name] = url_template
-                        del templated[name]
+                    own = compile_url_template(value, fields)
+                elif name == "query" and shape is SHAPES["http"]:
+                    own = compile_query_template(value, fields)
+                if own is not None:
+                    url_templates[name] = own
+                    del templated[name]
             except ExpressionError as error:
                 self.problem(f"{path}.data.{name}", f"template: {error}")
                 del templated[name]

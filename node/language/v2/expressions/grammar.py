@@ -61,7 +61,8 @@ class StepReference(NamedTuple):
 class Composition(NamedTuple):
     """The operator and operands of a subexpression: `+`, `?` (a condition and two branches) or `??`.
 
-    A string literal has the sign `text` and no parts. `is_text` means that the value is text on purpose.
+    A string literal has the sign `text` and no parts, and `null`, `[]` and `{}` have the sign `empty`. Any other object
+    literal has the sign `{`, and its keys and values alternate. `is_text` means that the value is text on purpose.
     """
 
     sign: str
@@ -481,7 +482,8 @@ class ExpressionParser:
             return self.join(run, "text")
         if token.kind == "name":
             if token.value in _KEYWORD_VALUES:
-                return closures.constant(_KEYWORD_VALUES[token.value])
+                run = closures.constant(_KEYWORD_VALUES[token.value])
+                return self.join(run, "empty") if token.value == "null" else run
             if self.peek("("):
                 return self.call(token, None)
             if token.value not in self.bound:
@@ -505,6 +507,8 @@ class ExpressionParser:
             if not self.peek("]"):
                 self.expect(",")
         self.take()
+        if not items:
+            return self.join(lambda _scope: [], "empty")
         return lambda scope: [item(scope) for item in items]
 
     def object(self) -> Closure:
@@ -518,7 +522,10 @@ class ExpressionParser:
             if not self.peek("}"):
                 self.expect(",")
         self.take()
-        return lambda scope: {key: run(scope) for key, run in entries}
+        parts = [part for key, run in entries for part in (closures.constant(key), run)]
+        return self.join(
+            lambda scope: {key: run(scope) for key, run in entries}, "{" if entries else "empty", *parts
+        )
 
     # --- calls
 

@@ -86,7 +86,6 @@ def test_a_url_prefix_and_whole_fields_are_inserted_verbatim(url: str, value: st
         ("ann@x.org:a,b;c=d", "ann@x.org:a,b;c=d", "ann@x.org:a,b%3Bc%3Dd"),
         ("2026-01-31T12:00:00+07:00", "2026-01-31T12:00:00+07:00", "2026-01-31T12:00:00%2B07:00"),
         ("a\nb ü#", "a%0Ab%20%C3%BC%23", "a%0Ab%20%C3%BC%23"),
-        (None, "", ""),
         (12.0, "12", "12"),
     ],
 )
@@ -133,6 +132,113 @@ def test_dots_in_a_name_are_letters(value: str) -> None:
     assert (
         requested_url("https://h/users/{{ inputs.x }}/orders", x=value) == f"https://h/users/{value}/orders"
     )
+
+
+def sent(data: dict[str, Any], value: Any) -> str | None:
+    """Return the path and query that are requested if `inputs.x` is `value`, or None if the step fails first."""
+    server, state = Server(), RunState("execution", "key")
+    state.inputs = {"x": from_json(value), "verb": "delete"}
+    lent = Services(Settings(allow_http=True), http=server, http_clients={"shop": NamedClient("https://h")})
+    try:
+        run_step("http", {"url": "https://h/a"} | data, state=state, services=lent)
+    except StepFailed as error:
+        failure = error
+    else:
+        return server.asked[0].url.removeprefix("https://h")
+    assert (failure.code, failure.retryable, server.asked) == ("expression", False, [])
+    return None
+
+
+@pytest.mark.parametrize("value", [None, "", "\n", [], [None], ["b", ""], ["b", "."], ".", ".."])
+@pytest.mark.parametrize("method", ["GET", "DELETE"])
+@pytest.mark.parametrize("end", ["", "/b", "?b=1", "#b"])
+def test_a_value_cannot_leave_a_path_segment_empty(value: Any, method: str, end: str) -> None:
+    assert sent({"method": method, "url": "https://h/a/{{ inputs.x }}" + end}, value) is None
+
+
+@pytest.mark.parametrize(
+    ("url", "value", "expected"),
+    [
+        ("https://h/ord-{{ inputs.x }}", None, None),
+        ("https://h{{ inputs.x }}", None, None),
+        ("https://h/a/{{ inputs.x }}.json", "", None),
+        ("https://h/a/{{ inputs.x }}{{ inputs.x }}", "", None),
+        ("https://h/a/{{ inputs.x }}.{{ inputs.x }}", "", None),
+        ("https://h/a/{{ inputs.x ?? null }}", None, None),
+        ("{{ 'https://h/a/' + inputs.x }}", "", None),
+        ("{{ 'https://h/a/' + inputs.x }}", "..", None),
+        ("/{{ inputs.x }}", None, None),
+        ("/{{ inputs.x }}", "a/..", None),
+        ("{{ inputs.x }}/b", "", None),
+        ("https://h/a{{ inputs.x }}", "", "/a"),
+        ("https://h/{{ inputs.x }}a", "", "/a"),
+        ("https://h/a/{{ inputs.x }}", 0, "/a/0"),
+        ("https://h/a/{{ inputs.x }}", False, "/a/false"),
+        ("https://h/a/{{ inputs.x ?? '' }}", None, "/a/"),
+        ("https://h/a/{{ inputs.x ?? '' }}", "", "/a/"),
+        ("https://h/a{{ inputs.x ? '/b' : null }}", False, "/a"),
+        ("/{{ inputs.x }}", "a/", "/a/"),
+        ("/{{ inputs.x }}", "?b=1", "/?b=1"),
+    ],
+)
+def test_an_empty_value_in_a_path_fails_unless_it_is_optional(
+    url: str, value: Any, expected: str | None
+) -> None:
+    client = {} if "https:" in url else {"client": "shop"}
+    assert sent({"url": url} | client, value) == expected
+
+
+@pytest.mark.parametrize(
+    ("data", "value", "read"),
+    [
+        ({"query": {"c": "{{ inputs.x }}"}}, None, "/a"),
+        ({"query": {"c": "{{ inputs.x }}"}}, [], "/a"),
+        ({"query": {"c": "{{ inputs.x }}"}}, [None], "/a"),
+        ({"query": {"c": ["{{ inputs.x }}"]}}, None, "/a"),
+        ({"query": {"c": "{{ false ? null : inputs.x }}"}}, None, "/a"),
+        ({"query": "{{ inputs.x }}"}, {"b": 1, "c": None}, "/a?b=1"),
+        ({"query": "{{ {b: inputs.x ?? null, c: inputs.x} }}"}, None, "/a"),
+        ({"url": "https://h/a?c={{ inputs.x }}"}, None, "/a?c="),
+        ({"url": "https://h/a?b=1&{{ inputs.x }}"}, None, "/a?b=1&"),
+    ],
+)
+def test_null_in_a_query_fails_a_write_but_not_a_read(data: dict[str, Any], value: Any, read: str) -> None:
+    for method in ("POST", "PUT", "PATCH", "DELETE", "{{ inputs.verb }}"):
+        assert sent(data | {"method": method}, value) is None
+    assert sent(data | {"form": {}}, value) is None
+    assert sent(data, value) == sent(data | {"method": "{{ 'GET' }}"}, value) == read
+
+
+@pytest.mark.parametrize(
+    ("data", "value", "posted"),
+    [
+        ({"query": {"c": "{{ inputs.x }}"}}, "", "/a?c="),
+        ({"query": {"c": "eq.{{ inputs.x }}"}}, "", "/a?c=eq."),
+        ({"query": "{{ inputs.x }}"}, {}, "/a"),
+        ({"url": "https://h/a?c={{ inputs.x }}"}, "", "/a?c="),
+        ({"url": "{{ 'https://h/a?c=' + inputs.x }}"}, "", "/a?c="),
+    ],
+)
+def test_a_blank_filter_fails_only_a_delete(data: dict[str, Any], value: Any, posted: str) -> None:
+    assert sent(data | {"method": "DELETE"}, value) is None
+    assert sent(data | {"method": "POST"}, value) == posted
+
+
+@pytest.mark.parametrize(
+    ("data", "value", "expected"),
+    [
+        ({"query": {"c": "{{ inputs.x ?? null }}", "d": None}}, None, "/a"),
+        ({"query": {"c": "{{ inputs.x ?? null }}"}}, [], "/a"),
+        ({"query": {"c": "{{ inputs.missing ?? [] }}", "d": ["", "{{ inputs.x }}"]}}, 0, "/a?d=&d=0"),
+        ({"query": {"c": "{{ inputs.x ? 1 : null }}"}}, False, "/a"),
+        ({"query": {"c": "{{ inputs.x }}"}}, {"d": None}, "/a?c=%7B%22d%22%3Anull%7D"),
+        ({"query": "{{ {b: 1, c: inputs.x ?? null} }}"}, None, "/a?b=1"),
+        ({"query": "{{ inputs.x ?? {} }}"}, {"b": 1, "c": None}, "/a?b=1"),
+        ({"url": "https://h/a?c={{ inputs.x ?? '' }}"}, None, "/a?c="),
+    ],
+)
+def test_a_write_may_have_optional_parameters(data: dict[str, Any], value: Any, expected: str) -> None:
+    assert sent(data | {"method": "DELETE"}, value) == expected
 
 
 def test_with_a_connection_the_whole_url_is_a_relative_path() -> None:

@@ -17,7 +17,7 @@ from node.features.debugging.recordings.lineage.step_rules import StepTraceConte
 from node.features.debugging.recordings.timeline import Timeline, TimelineResult, TimelineTurn
 from node.language.messages import BREAKPOINT
 from node.language.steps import uris
-from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.scope import ExpressionError, tolerating_mistakes
 from node.language.v2.lineage.tracer import TracingScope
 from node.language.v2.lineage.traces import ValueTrace
 from node.language.v2.steps.http import method_of
@@ -38,8 +38,9 @@ def request_of(step_context: StepTraceContext) -> tuple[str, str]:
     if not _is_certain(url):
         return method, path_of(written)
     try:
-        address = compile_url_template(written, is_relative=step_context.data.get("client") is not None)
-        filled = url.value if address is None else address.fill(TracingScope(scope))
+        address = compile_url_template(written, step_context.data)
+        with tolerating_mistakes():  # The step may have run in an earlier release.
+            filled = url.value if address is None else address.fill(TracingScope(scope))
     except ExpressionError:
         return method, path_of(written)
     return method, path_of(filled if type(filled) is str else written)

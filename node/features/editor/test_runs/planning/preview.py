@@ -306,7 +306,7 @@ def _render_template(editor_step: EditorStep, text: str, field: str, scope: Expr
     fields = SHAPES[editor_step.type].fields if editor_step.type in SHAPES else ()
     template = None
     if any(each.name == field and each.kind == "address" for each in fields):
-        template = compile_url_template(text, is_relative=editor_step.data.get("client") is not None)
+        template = compile_url_template(text, editor_step.data)
     template = template or compile_template(text)
     return text if template is None else template.fill(scope)
 
