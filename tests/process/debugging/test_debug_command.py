@@ -287,7 +287,7 @@ def test_client_errors_include_the_last_event_and_the_position(five: PlantedFaul
 def test_a_truncated_recording_can_be_stepped_through_to_its_end(five: PlantedFaults) -> None:
     steps = [
         {"id": "each", "type": "for_each", "data": {"items": "{{ range(12) }}", "max_concurrency": 1}},
-        {"id": "page", "type": "expression", "data": {"expression": "inputs.text + item"}},
+        {"id": "page", "type": "expression", "data": {"expression": "inputs.text + string(item)"}},
     ]
     workflow = {
         "language": 2,
