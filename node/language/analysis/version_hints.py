@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Container, Iterator, Mapping
-from itertools import islice
 from typing import Any, Final
 
-from node.language.definition import Definition, ValidationIssue
+from node.language.definition import ValidationIssue
 from node.language.policies.policy import LEVEL2_FIELDS
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import SHAPES
@@ -45,14 +43,6 @@ def version_2_features(
     for index, node in enumerate(nodes):
         if isinstance(node, dict) and (found := next(_features(node, step_types, with_fields), None)):
             yield ValidationIssue(f"nodes[{index}].{found[0]}", needs_version_2(found[1]))
-
-
-def version_warnings(definition: Definition) -> Iterator[ValidationIssue]:
-    """Yield a warning if a valid version 1 workflow seems to be written for version 2."""
-    tree = json.loads(definition.canonical, parse_int=float) or {}
-    # Unknown step types are errors, which the caller reports.
-    for found in islice(version_2_features(tree, {step.type for step in definition.steps}), 1):
-        yield ValidationIssue(found.path, f'{found.message}, or "language": 1 if it is written for version 1')
 
 
 def _features(

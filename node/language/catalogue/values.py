@@ -273,6 +273,9 @@ STATE: Final[Mapping[str, StepTypeDoc]] = {
                 "If set, the counter is reset to this value before the operation, each time the step runs.",
                 rare=True,
             ),
+            "shared": FieldDoc(
+                "Confirms that the step continues the count of an earlier `counter` step.", False
+            ),
         },
     ),
     "accumulator": StepTypeDoc(
@@ -285,6 +288,9 @@ STATE: Final[Mapping[str, StepTypeDoc]] = {
                 choices=("sum", "product", "concat", "array", "count"),
             ),
             "initial_value": FieldDoc("The initial total, if this is the first `accumulator` step to run."),
+            "shared": FieldDoc(
+                "Confirms that the step adds to the total of an earlier `accumulator` step.", False
+            ),
         },
         begins={"accum_op": "sum"},
     ),

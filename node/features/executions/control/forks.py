@@ -29,7 +29,11 @@ from node.coordinator.interface.leader_extensions import (
     parse_step_in_round,
 )
 from node.coordinator.interface.recordings import InheritedValues
-from node.coordinator.interface.registry import check_analytics_access, check_feature_levels
+from node.coordinator.interface.registry import (
+    check_analytics_access,
+    check_feature_levels,
+    check_no_mistakes,
+)
 from node.coordinator.interface.rules import build_fork, handler_refusal, uncombined_inputs
 from node.coordinator.interface.state import (
     Execution,
@@ -289,6 +293,8 @@ async def _target(
         # The new steps can read the original values.
         coordinator.authorizer.check_workflow(origin.workflow_id, also=Permission.READ)
         compiled = await coordinator.definition_cache.compiled(operation.workflow)
+        if compiled.plan != origin.plan:
+            check_no_mistakes(state, tenant, compiled)
         request = StartRequest(
             execution_id=operation.id, workflow=operation.workflow, tenant=tenant, by=caller
         )

@@ -15,11 +15,11 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.coordinator.interface.definitions import CheckReport
-from node.errors import Problem
+from node.errors import Problem, RequestInvalid
 from node.feature_levels import LEVEL_0_24
 from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight
-from node.features.workflows.validation.queries import FindKeyProblems, ListVersionProblems
+from node.features.workflows.validation.queries import CheckClassesExist, FindKeyProblems, ListVersionProblems
 from node.features.workflows.validation.stored_versions import VersionProblems
 from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
@@ -123,16 +123,33 @@ async def validate(call: Call) -> ValidationReport:
         return await asyncio.to_thread(_validate_yaml, await call.any_body(), check)
     fields = await call.read(ValidateBody)
     if fields.cluster:
-        report = _preflight_report(await run_preflight(call, bytes(fields.workflow)))
+        result = await run_preflight(call, bytes(fields.workflow))
+        checked, report = result.report, _preflight_report(result)
     else:
-        report = _report(await asyncio.to_thread(check, bytes(fields.workflow)))
-    if fields.id and call.node.level() >= LEVEL_0_24:  # An older leader does not know the query.
-        keys = await asyncio.to_thread(unscoped_keys_in, bytes(fields.workflow))
-        if found := await call.call_leader(FindKeyProblems(fields.id, keys)):
-            report.problems += _problems(Problem(path, text, SCOPE_MISSING) for path, text in found)
-            report.valid, report.error = False, report.error or ": ".join(found[0])
-            report.runs = report.runs and False
+        checked = await asyncio.to_thread(check, bytes(fields.workflow))
+        report = _report(checked)
+    # An older leader does not know these queries.
+    asks_leader = (fields.cluster or fields.id) and call.node.level() >= LEVEL_0_24
+    if asks_leader and (found := await _problems_in_tenant(call, fields, checked)):
+        report.problems += _problems(found)
+        report.valid, report.error = False, report.error or f"{found[0].path}: {found[0].message}"
+        report.runs = report.runs and False
     return report
+
+
+async def _problems_in_tenant(call: Call, fields: ValidateBody, checked: CheckReport) -> list[Problem]:
+    """Return the problems that depend on the tenant's data classes and other workflows."""
+    found: list[Problem] = []
+    if checked.plan is not None and (classes := checked.plan.definition.classification.custom_classes):
+        try:
+            await call.call_leader(CheckClassesExist(dict(classes)))
+        except RequestInvalid as error:
+            found += error.problems
+    if fields.id:
+        keys = await asyncio.to_thread(unscoped_keys_in, bytes(fields.workflow))
+        problems = await call.call_leader(FindKeyProblems(fields.id, keys))
+        found += [Problem(path, text, SCOPE_MISSING) for path, text in problems]
+    return found
 
 
 @Route(

@@ -196,7 +196,10 @@ class _Preflight:
             )
         elif found is not None:
             inner, plan = found
-            for first in (*inner.faults, *inner.obstacles)[:1]:
+            faults = (
+                inner.faults if inner.report.plan is None else ()
+            )  # A stored version runs with its mistakes.
+            for first in (*faults, *inner.obstacles)[:1]:
                 text = f"{name} would not run{_step_at(first.path, plan)}: {first.message}"
                 result.obstacles.append(ValidationFinding(location, text, first.code, first.advice))
             result.warnings += [

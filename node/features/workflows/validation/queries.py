@@ -13,6 +13,7 @@ from node.coordinator.interface.definitions import (
     member_resources_of,
     registration_key_problems,
 )
+from node.coordinator.interface.leader_extensions import ValueGuard
 from node.coordinator.interface.resources import links_in, types_in
 from node.features.workflows.validation.stored_versions import StoredVersionChecker, VersionProblems
 from node.identity.master_keys import ID_BYTES
@@ -120,6 +121,17 @@ class FindKeyProblems(Query[list[tuple[str, str]]], frozen=True):
             return []
         found = registration_key_problems(leader.state, own_tenant(), self.workflow_id, self.keys, may_read)
         return [(each.path, each.message) for each in found]
+
+
+class CheckClassesExist(Query[None], frozen=True):
+    """Raises `RequestInvalid` for a data class that the caller's tenant has not defined."""
+
+    method = "engine.classes_exist"
+    allowed_callers = "any node"
+    classes: dict[str, str]  # The path of each class in a definition.
+
+    async def execute(self, leader: Coordinator) -> None:
+        leader.state.extensions.only(ValueGuard).check_classes_exist(leader.state, own_tenant(), self.classes)
 
 
 class ListVersionProblems(Query[VersionProblems], frozen=True):

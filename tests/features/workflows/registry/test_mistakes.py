@@ -57,11 +57,13 @@ def test_a_total_is_shared_on_request(client):
     assert client.run(flow([A, MONEY, B, more], "a money", "money b", "b more")).final_output["value"] == 119
 
 
-def test_an_unknown_data_class_is_refused(client):
+def test_an_unknown_data_class_is_refused(tenant, client):
     workflow = flow([A | {"class": "helth"}])
     expected = ("class_unknown", ["nodes[0].class"])
     assert refusal(client.register_workflow, workflow, workflow_id="patient") == expected
     assert refusal(client.run, workflow) == expected
+    report = tenant.request("POST", "/v1/workflows:validate", {"workflow": workflow, "cluster": True})
+    assert (report["valid"], [each["path"] for each in report["problems"]]) == (False, expected[1])
 
 
 def test_the_original_routes_accept_a_mistake_and_the_stored_version_runs(tenant, client):
