@@ -14,7 +14,7 @@ from node.language.policies.policy import STEP_FIELDS, WORKFLOW_FIELDS
 from node.language.steps.base import Step
 from node.language.v2.step_types import shape_of
 
-WORKFLOW_METADATA: Final = frozenset({"$schema", "name", "label", "description", "source"})
+WORKFLOW_METADATA: Final = frozenset({"$schema", "name", "label", "description", "source", "viewport"})
 STEP_METADATA: Final = frozenset(
     {
         "name", "label", "description", "location", "position",
