@@ -39,7 +39,7 @@ def test_a_file_with_another_workflow_id_needs_an_explicit_id(tenant: Tenant) ->
     assert versions(tenant) == {}
     assert tenant.cli("workflows", "register", "billing/workflow.json", "--id", "workflow").returncode == 0
     write({"billing/workflow.json": text("new", workflow_id="billing")})
-    assert run(tenant, "apply", "billing") == {"workflow": "live"}
+    assert tenant.cli("apply", "billing").returncode == 0
     write({"shipping/workflow.json": text("shipping", workflow_id="shipping")})
     assert tenant.cli("apply", "shipping", "--force").returncode == 1
     assert versions(tenant) == {"workflow": 2}

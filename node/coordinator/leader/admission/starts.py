@@ -313,6 +313,7 @@ class StartHandler:
             workflow_id, version = self._inline_workflows.identity(request, compiled)
             if request.refuses_mistakes and earlier is None:
                 check_no_mistakes(self._replica.state, request.tenant, compiled)
+                self._inline_workflows.check_keys(request, compiled)
             if compiled.written.paths or compiled.written.problems:
                 self._guard.check_definition(self._replica.state, request.tenant, workflow_id, compiled)
             if request.by is not None and request.by.asks:

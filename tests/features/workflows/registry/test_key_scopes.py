@@ -91,6 +91,7 @@ def test_doctor_lists_the_stored_versions_in_use_that_would_be_refused(
     running = client.start(workflow_id="typo@1")
     found = [(each.workflow_id, each.version, each.path) for each in client.releases.problems().versions]
     assert found == [("payroll", 1, "policy.concurrency.key"), ("typo", 1, "polcy"), ("typo", 3, "polcy")]
-    findings = json.loads(tenant.cli("doctor", "--json").stdout)["findings"]
+    monkeypatch.setenv("THAIYYAL_TENANT", tenant.name)
+    findings = json.loads(tenant.node.cli("doctor", "--json").stdout)["findings"]
     assert [each["verdict"] for each in findings if each["check"] == "stored versions"] == ["unknown"] * 3
     client.cancel(running.id)
