@@ -41,6 +41,7 @@ from node.language.v2.steps.http import READ_METHODS, method_of
 from node.language.values import Value
 
 _TO_HOST: Final = re.compile(r"(?:[^/?#]*:)?//")
+_ENCODED_FIELD: Final = re.compile(r"%26[^=&]+?%3D")  # `&name=`
 
 
 class UrlPart(NamedTuple):
@@ -106,6 +107,11 @@ def compile_url_template(text: str, data: Mapping[str, Any]) -> DataTemplate | N
                 _check_path_value(part, source, path, start, end)
             elif start <= len(before_fragment) and not isinstance(part.value, list):
                 check_query_value(part, source, method, scope, 'add ?? "" to send it empty')
+                if url[start - 1] != "=" and _ENCODED_FIELD.match(part_text) and part.value[0] == "&":
+                    reject_mistake(
+                        f"{{{{ {source[:80]} }}}} gives query fields, which would become part of the preceding value; "
+                        "put a & before the template in url"
+                    )
         return url
 
     return DataTemplate(fill, expressions)

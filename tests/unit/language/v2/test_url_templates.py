@@ -241,6 +241,12 @@ def test_a_write_may_have_optional_parameters(data: dict[str, Any], value: Any, 
     assert sent(data | {"method": "DELETE"}, value) == expected
 
 
+def test_query_fields_cannot_vanish_into_the_preceding_value() -> None:
+    assert sent({"url": "https://h/a?page=1{{ inputs.x }}"}, "&paid=no") is None
+    assert sent({"url": "https://h/a?page=1&{{ inputs.x }}"}, "&paid=no") == "/a?page=1&&paid=no"
+    assert sent({"url": "https://h/a?q={{ inputs.x }}"}, "&paid=no") == "/a?q=%26paid%3Dno"
+
+
 def test_with_a_connection_the_whole_url_is_a_relative_path() -> None:
     base = "https://shop.example.com/v1"
     assert requested_url("{{ inputs.x }}", client=base, x="a/b?c=d") == f"{base}/a/b?c=d"
