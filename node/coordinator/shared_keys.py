@@ -65,7 +65,7 @@ def check_new_version(
 ) -> None:
     """Raise RequestInvalid if a key needs a `scope`. A definition that is already a version of the workflow passes."""
     plan, workflow = compiled.control, state.workflows.get(key_of(tenant, workflow_id))
-    if "" not in plan.key_scopes.values() and all(limit.scope for limit in _keyed_limits(plan)):
+    if "" not in plan.key_scopes.values() and not has_unscoped_limit(plan):
         return
     if workflow is None or not any(each.has_plan(compiled.plan) for each in workflow.versions):
         _refuse(
@@ -75,22 +75,20 @@ def check_new_version(
         )
 
 
+def has_unscoped_limit(plan: ControlPlan) -> bool:
+    """Return whether a concurrency limit has a key and no `scope`."""
+    return any(not limit.scope for limit in _keyed_limits(plan))
+
+
 def check_inline_start(
     state: State, tenant: str, draft_of: str, compiled: CompiledDefinition, may_read: Callable[[str], bool]
 ) -> None:
-    """Raise RequestInvalid if a registered workflow can have one of an inline workflow's unscoped concurrency keys.
-
-    A definition that is already stored passes, so repeated starts do not scan the registered workflows.
-    """
-    plan = compiled.control
-    if (
-        compiled.plan in state.definitions
-        or plan.is_test_run
-        or all(limit.scope for limit in _keyed_limits(plan))
-    ):
-        return
+    """Raise RequestInvalid if a key needs a `scope`. A definition that is a version of any workflow passes."""
     keys = unscoped_keys_in(compiled.payload)
-    _refuse(SharedKeys(state, tenant, may_read).problems(keys, [compiled.workflow_id, draft_of]))
+    found = SharedKeys(state, tenant, may_read).problems(keys, [compiled.workflow_id, draft_of])
+    versions = (each for _, workflow in _workflows(state, tenant) for each in workflow.versions)
+    if found and not any(each.has_plan(compiled.plan) for each in versions):
+        _refuse(found)
 
 
 def _keyed_limits(plan: ControlPlan) -> list[Concurrency]:

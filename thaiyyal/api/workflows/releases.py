@@ -158,7 +158,6 @@ class VersionUsage:
     node_labels: tuple[NodeLabels, ...]
 
 
-@with_old_names("ReleaseCalls")
 @dataclass(frozen=True, slots=True)
 class VersionProblem:
     """A stored version and the first problem in its definition."""
@@ -178,6 +177,7 @@ class VersionProblems:
     unchecked: int
 
 
+@with_old_names("ReleaseCalls")
 class ReleaseCalls:
     """The methods of `client.releases`. Each can raise `ApiError` or `Unreachable`."""
 

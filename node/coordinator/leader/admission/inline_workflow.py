@@ -6,6 +6,8 @@ that workflow or by registering this definition in its place.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
@@ -16,8 +18,10 @@ from node.coordinator.engine import DRAFT_SUFFIX, DRAFT_VERSION, INLINE_SUFFIX, 
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
-from node.coordinator.shared_keys import check_inline_start
+from node.coordinator.shared_keys import check_inline_start, has_unscoped_limit
 from node.tenants import key_of
+
+_PASSED_MAX: Final = 10_000
 
 
 class InlineWorkflows:
@@ -27,6 +31,7 @@ class InlineWorkflows:
         self._replica = replica
         self._authorizer = authorizer
         self._step_rules = step_rules
+        self._passed: set[tuple[str, bytes]] = set()  # (tenant, plan) whose keys were checked
 
     def identity(self, request: StartRequest, compiled: CompiledDefinition) -> tuple[str, int | None]:
         """Return the execution's (workflow id, version). Without a version, step rules treat it as `inline`."""
@@ -46,13 +51,25 @@ class InlineWorkflows:
         return (own + INLINE_SUFFIX, None) if version is None else (own, version)
 
     def check_keys(self, request: StartRequest, compiled: CompiledDefinition) -> None:
-        """Raise RequestInvalid if a concurrency key needs a `scope`, because a registered workflow can have it too."""
+        """Raise RequestInvalid if a concurrency key needs a `scope`, because a registered workflow can have it too.
+
+        The check scans the registered workflows, so a definition that has passed is not checked again while it is
+        stored.
+        """
+        state, checked = self._replica.state, (request.tenant, compiled.plan)
+        if compiled.control.is_test_run or not has_unscoped_limit(compiled.control):
+            return
+        if checked in self._passed and compiled.plan in state.definitions:
+            return
 
         def may_read(workflow_id: str) -> bool:
             with acting_as(request.by):
                 return request.by is not None and self._authorizer.may_read_workflow(workflow_id)
 
-        check_inline_start(self._replica.state, request.tenant, request.draft_of, compiled, may_read)
+        check_inline_start(state, request.tenant, request.draft_of, compiled, may_read)
+        if len(self._passed) >= _PASSED_MAX:
+            self._passed.clear()
+        self._passed.add(checked)
 
     def _registered_identity(
         self, request: StartRequest, compiled: CompiledDefinition

@@ -25,7 +25,7 @@ _COMPILE_S_MAX: Final = 3.0
 
 
 @schema_name("VersionProblem")
-class VersionProblem(Struct, frozen=True, array_like=True):
+class VersionProblem(Struct, frozen=True):
     """A stored version and the first problem in its definition."""
 
     workflow_id: str
@@ -35,7 +35,7 @@ class VersionProblem(Struct, frozen=True, array_like=True):
 
 
 @schema_name("VersionProblems")
-class VersionProblems(Struct, frozen=True, array_like=True):
+class VersionProblems(Struct, frozen=True):
     """The stored versions that would be refused as new definitions."""
 
     versions: Annotated[list[VersionProblem], Doc("The first 100, sorted by workflow and version.")]

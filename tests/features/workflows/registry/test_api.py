@@ -29,7 +29,7 @@ async def _register(served: Served, workflow: object) -> tuple[int, int]:
 async def test_the_id_comes_from_the_id_the_name_or_the_payload(served: Served) -> None:
     bodies = (
         ({"id": "x.1", "workflow": ONE}, "x.1"),
-        ({"name": "Big Orders (EU)", "workflow": ONE}, "big-orders-eu"),
+        ({"name": "Big Orders (EU)", "workflow": ONE | {"workflow_id": "big-orders-eu"}}, "big-orders-eu"),
         ({"workflow": ONE}, "orders"),
     )
     for body, expected in bodies:

@@ -20,7 +20,7 @@ def test_a_customer_stays_on_one_version_in_children_too_and_is_never_stored_in_
 
     with embedded_node(tmp_path / "n", *options(tmp_path), *more) as served, served.client() as client:
         classified = {} if more else CLASSIFIED
-        keyed = {"concurrency": {"max": 5, "key": "inputs.customer"}}
+        keyed = {"concurrency": {"max": 5, "key": "inputs.customer", "scope": "tenant"}}
         client.register_workflow(workflow_returning(1), workflow_id="order")
         assert client.run(workflow_id="order").final_output == 1
         client.register_workflow(
@@ -65,7 +65,8 @@ def test_a_start_stays_idempotent_when_classification_changes(tmp_path):
 
 def test_a_key_that_fails_counts_only_where_the_old_version_would_start(tmp_path):
     by_tax, by_customer = (
-        {"policy": {"concurrency": {"max": 9, "key": f"inputs.{name}"}}} for name in ("tax", "customer")
+        {"policy": {"concurrency": {"max": 9, "key": f"inputs.{name}", "scope": "tenant"}}}
+        for name in ("tax", "customer")
     )
     needs_tax = {"inputs": {"tax": {"required": True}}}
     cases = [({}, by_tax, 2), (by_customer, by_tax, 2), (by_customer, needs_tax, 2)]
