@@ -77,7 +77,7 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
         assert ann.path.read_text().splitlines()[1] not in refusal
     assert "<ann's key>" in await said("access keys add ann ann.pub")
     assert await said(register) == transcribed("refund", 1, "ann")
-    await said("workflows register old.yaml")
+    await said("workflows register old.yaml --id old")
     plan = voter.request("POST", "/v1/access/rules:plan", {"text": RULES[0]})
     assert [each["thing"] for each in plan["changes"]] == ["workflow old"]
 
@@ -96,7 +96,7 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
     )
     assert await said("access why workflows:write refund") == transcribed("ann")
     assert await said("access why workflows:write refund --signer ann") == transcribed()
-    assert "ssh-keygen -Y sign" in await said("workflows register old.yaml", 4)
+    assert "ssh-keygen -Y sign" in await said("workflows register old.yaml --id old", 4)
     assert await said(register) == transcribed("refund", 1, "ann")
     assert await said(register.replace("refund.yaml ", "old.yaml "), 4) == transcribed("CRLF")
     assert "42" in await said("run --id refund")

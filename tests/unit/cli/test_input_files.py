@@ -74,21 +74,19 @@ async def test_without_a_usable_file_name_register_uses_the_workflow_id_or_requi
     assert (status, "Add --id ID" in err) == (4, True)
 
 
-async def test_register_uses_the_file_name_and_warns_if_the_file_has_another_id(
+async def test_register_uses_the_file_name_and_refuses_a_file_with_another_id(
     served: Served, command: Command, workflow: str
 ) -> None:
     for name in ("order.json", "order-v2.json"):
         Path(name).write_text(json.dumps(workflow_returning(1, workflow_id="order")))
-    for arguments, id, warns in [
-        (["order-v2.json"], "order-v2", True),
-        (["order.json", "--name", "Big Order"], "big-order", True),
-        (["order.json"], "order", False),
-        (["order-v2.json", "--id", "other"], "other", False),
+    for arguments, id in [
+        (["order-v2.json"], None),
+        (["order.json", "--name", "Big Order"], None),
+        (["order.json"], "order"),
+        (["order-v2.json", "--id", "other"], "other"),
     ]:
-        status, out, err = await command(
-            "workflows", "register", *arguments, "--json", "--node", served.address
-        )
-        assert (status, json.loads(out)["id"], "--id order " in err) == (0, id, warns)
+        status, out, err = await command("workflows", "register", *arguments, "--node", served.address)
+        assert (status, out.split()[:1], "--id order " in err) == ((0, [id], False) if id else (4, [], True))
 
 
 async def test_a_problem_in_a_yaml_workflow_has_its_line_number(command: Command, workflow: str) -> None:

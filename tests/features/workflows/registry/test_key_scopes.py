@@ -8,8 +8,12 @@ from typing import Any
 import pytest
 
 from node.coordinator.leader.versions import registry
+from node.errors import Conflict, Unavailable
+from node.feature_levels import LEVEL_0_23
+from node.language import codec
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.classified_data import flow, step
+from tests.support.rigs.language_v2_rig import level2
 from thaiyyal.client import ApiError, SyncClient
 
 
@@ -78,6 +82,14 @@ def test_the_versions_of_a_workflow_share_its_cache_and_its_parent_does_not(clie
     assert client.run(parent).final_output["found"] is False
     client.register_workflow(reading(), workflow_id="payroll")
     assert client.run(workflow_id="payroll").final_output["value"] == 90_000
+
+
+async def test_cache_keys_stay_shared_until_every_member_is_upgraded() -> None:
+    async with level2(level=LEVEL_0_23) as it:
+        await it.run(storing())
+        assert codec.decode((await it.run(reading())).final_output)["found"] is True
+        with pytest.raises((Conflict, Unavailable)):
+            await it.start(reading(scope="workflow"))
 
 
 def test_doctor_lists_the_stored_versions_in_use_that_would_be_refused(
