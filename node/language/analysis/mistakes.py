@@ -24,8 +24,9 @@ from node.language.v2.lint.fact_checks import check_ignored_facts
 from node.language.v2.lint.fallbacks import check_fallbacks
 from node.language.v2.lint.fields import check_ineffective_fields, check_misplaced_fields, check_time_zones
 from node.language.v2.lint.lifecycle_checks import check_restarts
+from node.language.v2.lint.loops import check_null_cursors
 from node.language.v2.lint.names import check_hyphenated_names, check_missing_input, check_misspelled_inputs
-from node.language.v2.lint.ports import check_edge_ports, check_port_names
+from node.language.v2.lint.ports import check_edge_ports, check_lost_error_ports, check_port_names
 from node.language.v2.lint.signed_links import check_signed_links
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 
@@ -34,6 +35,7 @@ mistakes_max: Final = 100
 _PYTHON_STEP_CHECKS: Final = (check_parameters, mistyped_fields, unknown_results)
 _VERSION_2_CHECKS: Final = (
     check_edge_ports,
+    check_lost_error_ports,
     check_port_names,
     check_ineffective_tags,
     check_ignored_facts,
@@ -51,6 +53,7 @@ _VERSION_2_CHECKS: Final = (
     check_shared_totals,
     check_cache_races,
     check_restarts,
+    check_null_cursors,
 )
 
 

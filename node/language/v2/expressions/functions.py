@@ -581,8 +581,8 @@ _MISSING_KEYS_CHECKED = 20
 def _pick(value: Value, keys: Value, *, keep: bool) -> dict[str, Value]:
     chosen, fields = dict.fromkeys(_text(key) for key in _array(keys)), _object(value)
     for name in islice((each for each in chosen if each not in fields), _MISSING_KEYS_CHECKED):
-        meant = likely_spelling(name, (each for each in fields if each not in chosen))
-        if meant is not None and max(len(name), len(meant)) > 3:
+        meant = likely_spelling(name, (each for each in fields if each not in chosen), 4)
+        if meant is not None:
             reject_mistake(
                 f"the object has no key {name[:100]!r}; did you mean {meant[:100]!r}? "
                 "If it is optional, test it with has() first"

@@ -9,12 +9,17 @@ from typing import Final
 _NAMES_MAX: Final = 1000
 
 
-def likely_spelling(name: str, names: Iterable[str]) -> str | None:
-    """Return the first of `names` from which `name` differs only by a slip of the finger, or None."""
-    return next((each for each in islice(names, _NAMES_MAX) if each != name and _is_slip(name, each)), None)
+def likely_spelling(name: str, names: Iterable[str], chars_min: int) -> str | None:
+    """Return the first of `names` from which `name` differs only by a slip of the finger, or None.
+
+    A missing letter counts only in a name of at least `chars_min` characters, because short names are all similar.
+    """
+    return next(
+        (each for each in islice(names, _NAMES_MAX) if each != name and _is_slip(name, each, chars_min)), None
+    )
 
 
-def _is_slip(first: str, second: str) -> bool:
+def _is_slip(first: str, second: str, chars_min: int) -> bool:
     """Return whether two names differ in case, by two swapped letters, or by one missing letter.
 
     A plural, a number, a prefix and a different letter usually make another name: `ids`, `line2`, `_id`, `note`.
@@ -27,4 +32,4 @@ def _is_slip(first: str, second: str) -> bool:
         return short == long or short[at:] == long[at + 1 : at + 2] + long[at] + long[at + 2 :]
     if short[at:] != long[at + 1 :] or long[at].isdigit() or not long[0].isalpha():
         return False
-    return long[at - 1 : at] == long[at] or (len(long) > 2 and long[at:] != "s")
+    return long[at - 1 : at] == long[at] or (len(long) >= chars_min and long[at:] != "s")

@@ -6,7 +6,7 @@ the fallback. A name is reported only if it is a slip away from one that exists.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
 from node.language.definition import ValidationIssue
@@ -71,7 +71,7 @@ def check_fallbacks(plan: Plan) -> Iterator[ValidationIssue]:
             chars_left -= len(text)
             if chars_left < 0:
                 return
-            parser = _FallbackParser(text, given, results)
+            parser = _FallbackParser(text, given, results, plan.definition.inputs)
             parser.parse()
             for problem in dict.fromkeys(parser.hidden):
                 yield ValidationIssue(f"nodes[{step.step.index}].data", problem)
@@ -105,11 +105,14 @@ def _union(alternatives: Iterable[_Fields]) -> _Fields:
 class _FallbackParser(ExpressionParser):
     """Parses a valid expression, and collects in `hidden` the misspellings that have a fallback."""
 
-    def __init__(self, text: str, given: _Fields, results: Mapping[str, _Fields]) -> None:
+    def __init__(
+        self, text: str, given: _Fields, results: Mapping[str, _Fields], inputs: Container[str]
+    ) -> None:
         super().__init__(text)
         self.hidden: list[str] = []
         self._given = given
         self._results = results
+        self._inputs = inputs
         self._fields: dict[Closure, _Fields] = {}
         self._misspelled: list[tuple[int, str]] = []  # Each with the index of its token.
 
@@ -118,10 +121,13 @@ class _FallbackParser(ExpressionParser):
             self.hidden.append(self._misspelled.pop()[1])
 
     def _read(self, fields: _Fields, name: str) -> _Fields:
-        if fields is not None and name not in fields and (meant := likely_spelling(name, fields)):
+        if fields is None or name in fields:
+            return None if fields is None else fields[name]
+        is_input = fields is self._given and name in self._inputs
+        if meant := likely_spelling(name, fields, 2) or (is_input and f"inputs.{name}"):
             text = f"there is no field {name!r} here, so the fallback would always be used; did you mean {meant!r}?"
             self._misspelled.append((self.at - 1, text))
-        return None if fields is None else fields.get(name)
+        return None
 
     def any_of(self) -> Closure:
         start, run = self.at, super().any_of()
@@ -150,7 +156,7 @@ class _FallbackParser(ExpressionParser):
             return run
         if name in _NAMES or name in (self._given or ()):
             self._fields[run] = self._given if name == "input" else (self._given or {}).get(name)
-        elif meant := likely_spelling(name, (*self.bound, *_NAMES)):
+        elif meant := likely_spelling(name, (*self.bound, *_NAMES), 3):
             text = f"the fallback would hide the unknown name {name!r}; did you mean {meant!r}?"
             self._misspelled.append((start, f"{text} To read a field of the input, write input.{name}"))
         else:

@@ -31,7 +31,7 @@ _FIELD_PRECEDENCE: Final[Mapping[str, tuple[str, ...]]] = {
     "context_constant": ("context_values", "context_name"),
 }
 """Alternative fields of each step type. The first one that is present wins."""
-_LABELLED_FIELDS: Final = {"http": "headers", "approval": "show"}
+_LABELLED_FIELDS: Final = {"http": "headers", "respond": "headers", "approval": "show"}
 _COMMON_LABELS: Final = frozenset({"name", "title", "text", "link", "client", "query"})
 """Fields of those steps that are also likely names of a header or a shown value."""
 _HEADERS: Final = ("Authorization", "Content-Type", "Idempotency-Key")
@@ -86,21 +86,29 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
 
 
 def check_misplaced_fields(plan: Plan) -> Iterable[ValidationIssue]:
-    """Report a step's own field that has slipped into `headers` or `show`, and a misspelled standard header."""
+    """Report a step's own field that has slipped into its free-form data, and a misspelled standard header."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data: Mapping[str, Any] = step.step.data or {}
         field, shape = _LABELLED_FIELDS.get(step.type), shape_of(step.step)
+        if step.type == "http" and "headers" not in data and _has_standard_headers(data.get("body")):
+            text = 'these headers are sent in the body; move them up into `data`, or add "headers": {} if that is meant'
+            yield ValidationIssue(f"nodes[{step.step.index}].data.body.headers", text)
         if field is None or shape is None or not isinstance(given := data.get(field), dict):
             continue
         unset = {each.name for each in shape.fields if each.name not in data} - _COMMON_LABELS
         for name in given:
             path = f"nodes[{step.step.index}].data.{field}.{name[:200]}"
-            meant = likely_spelling(name.title(), _HEADERS) if field == "headers" else None
+            meant = likely_spelling(name.title(), _HEADERS, 4) if field == "headers" else None
             if name in unset:
                 text = f"{name!r} has no effect inside `{field}`; move it up into `data`, or write {name.title()!r}"
                 yield ValidationIssue(path, f"{text} if it belongs here")
             elif meant is not None and meant.count("-") == name.count("-"):
                 yield ValidationIssue(path, f"{name!r} is not a standard header; did you mean {meant!r}?")
+
+
+def _has_standard_headers(body: Any) -> bool:
+    headers = body.get("headers") if isinstance(body, dict) else None
+    return isinstance(headers, dict) and any(name.title() in _HEADERS for name in headers)
 
 
 def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Iterable[ValidationIssue]:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from difflib import get_close_matches
 
-from node.language.definition import ALWAYS_PORT, ValidationIssue
+from node.language.definition import ALWAYS_PORT, FlowEdge, ValidationIssue
 from node.language.plan import Plan
 from node.language.steps.base import Step
 from node.language.v2.plan import ERROR_PORT
+from node.language.v2.planner.step_graph import reachable_from
 from node.language.v2.ports import named_ports
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.approval_forms import REMIND
+
+_READS_ERROR = re.compile(r"(?<![\w.])input\??\.error\b")
+_SEARCHES_MAX = 100
 
 
 def check_edge_ports(plan: Plan) -> Iterable[ValidationIssue]:
@@ -35,6 +40,42 @@ def check_edge_ports(plan: Plan) -> Iterable[ValidationIssue]:
                 f"{ALWAYS_PORT!r} if {edge.target!r} must run in every case"
             )
             yield ValidationIssue(f"edges[{index}]", text)
+
+
+def check_lost_error_ports(plan: Plan) -> Iterable[ValidationIssue]:
+    """Report an edge without a port that leads to an error handler, from a step that also continues elsewhere.
+
+    A handler is a step whose other edges all name a port, of which one is `error`. It must also read `input.error`, or
+    handle a step after the edge's source. Otherwise, it may well be the point where success and failure meet.
+    """
+    edges, steps = plan.definition.edges, {step.id: step for step in plan.definition.steps}
+    outgoing: dict[str, list[FlowEdge]] = {}
+    incoming: dict[str, list[int]] = {}
+    for index, edge in enumerate(edges):
+        outgoing.setdefault(edge.source, []).append(edge)
+        incoming.setdefault(edge.target, []).append(index)
+    searches_left = _SEARCHES_MAX
+    for target, indexes in incoming.items():
+        failing = {edges[index].source for index in indexes if edges[index].handle == ERROR_PORT}
+        portless = [index for index in indexes if edges[index].handle is None]
+        if not failing or len(portless) != 1 or (edge := edges[portless[0]]).is_always:
+            continue
+        others = [each for each in outgoing[edge.source] if each is not edge]
+        if (
+            not others
+            or any(each.handle == ERROR_PORT for each in others)
+            or (searches_left := searches_left - 1) < 0
+        ):
+            continue
+        reads_error = any(
+            _READS_ERROR.search(each.text) for each in getattr(steps[target].data, "expressions", ())
+        )
+        if reads_error or not failing.isdisjoint(reachable_from([each.target for each in others], outgoing)):
+            text = (
+                f"{target!r} handles errors, but the edge from {edge.source!r} names no port, so it would be followed "
+                f'after a success; set "sourceHandle" to {ERROR_PORT!r}, or to {ALWAYS_PORT!r} if that is meant'
+            )
+            yield ValidationIssue(f"edges[{portless[0]}]", text)
 
 
 def check_port_names(plan: Plan) -> Iterable[ValidationIssue]:

@@ -26,7 +26,9 @@ def problems_of(source: str, port: str | None, expression: str) -> list[str]:
         {"id": "b", "type": "expression", "data": {"expression": expression}},
     ]
     edges = [{"source": "a", "target": "b", "sourceHandle": port}]
-    report = check_payload(json.dumps({"language": 2, "nodes": nodes, "edges": edges}))
+    report = check_payload(
+        json.dumps({"language": 2, "inputs": {"rest": {}}, "nodes": nodes, "edges": edges})
+    )
     return [each.message for each in report.problems]
 
 
@@ -44,6 +46,8 @@ def problems_of(source: str, port: str | None, expression: str) -> list[str]:
         ("set", None, "node.a.home['City'] ?? ''", "city"),
         ("cache", None, "input.valeu.count ?? 0", "value"),
         ("approval", "approved", "node.a.yb ?? null", "by"),
+        ("approval", "approved", "node.a.b ?? null", "by"),
+        ("cache", None, "input.rest ?? 0", "inputs.rest"),
         ("approval", "approved", "input?.wroth", "worth"),
     ],
 )

@@ -1,4 +1,4 @@
-"""A field of an `http` or `approval` step that is missing, misplaced or misspelled is refused."""
+"""A field of an `http`, `respond` or `approval` step that is missing, misplaced or misspelled is refused."""
 
 from __future__ import annotations
 
@@ -25,6 +25,13 @@ URL = {"url": "https://shop.example"}
             {**URL, "headers": {"IDEMPOTENCY-KEY": "a", "IdempotencyKey": "a", "X-Authorization": "a"}},
             None,
         ),
+        (
+            "http",
+            {**URL, "method": "POST", "body": {"headers": {"Idempotency-Key": "a"}}},
+            "data.body.headers",
+        ),
+        ("http", {**URL, "method": "POST", "body": {"headers": {"Reply-To": "a"}, "timeout": 5}}, None),
+        ("respond", {"headers": {"status": "303"}}, "data.headers.status"),
         ("approval", {"show": {"approvers": ["ann"]}}, "data.show.approvers"),
         ("approval", {"approvers": ["ann"], "show": {"approvers": ["ann"], "name": "Bo"}}, None),
     ],
