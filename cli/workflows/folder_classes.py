@@ -1,4 +1,4 @@
-"""Checks the data classes of a workflow in a plan, so that `apply` refuses an unknown one before it changes anything."""
+"""Checks the data classes of a planned workflow, so that `apply` refuses an unknown one before any change."""
 
 from __future__ import annotations
 

@@ -98,6 +98,8 @@ def check_payload(
     if not steps_total:
         warnings += _not_a_workflow_warning(raw)
     if problems:
+        # Without `language`, a quirk of version 1 is a problem, and need not be repeated as a warning.
+        warnings = tuple(one for one in warnings if not any(one.message in each.message for each in problems))
         return CheckReport(
             False, problems[0].message, tuple(problems), steps_total, warnings=warnings, plan=plan
         )

@@ -133,7 +133,7 @@ async def test_a_local_run_of_an_unparsable_workflow_prints_a_one_line_error(
     path.write_text('{"nodes": [{"id": "a", "type": "number", "data": {"value": "x"}}]}')
     status, _, err = await command("run", "--local", str(path))
     assert status == 1
-    assert err.startswith("Error: failed to parse payload: failed to unmarshal data for node a")
+    assert err.startswith(f"Error: {path}:1:60: nodes[0].data.value: failed to unmarshal data for node a")
 
 
 async def test_a_custom_step_type_runs_locally(command: Command, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 from cli.main import main
 from tests.transcripts import Transcribed, transcribed
 
-LATE = """{"nodes": [
+LATE = """{"language": 1, "nodes": [
   {"id": "a", "type": "expression", "data": {"expression": "node.b"}},
   {"id": "b", "type": "number", "data": {"value": 1}}],
  "edges": [{"source": "a", "target": "b"}]}"""
@@ -32,7 +32,7 @@ def test_a_warning_has_its_line_and_the_exit_status_is_0(
     out, shown = (text.replace("\n", "") for text in capsys.readouterr())
     assert "valid, 2 steps" in out
     assert "late.json:2:" in shown
-    assert "warning: nodes[0].data: reads node.b" in shown
+    assert "warning: nodes[0].data: 'a' reads node.b" in shown
 
 
 def test_warnings_are_in_the_json_too(late: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -62,8 +62,8 @@ def test_a_file_that_is_not_a_workflow_is_not_reported_as_valid(
     file.write_text(content)
     with pytest.raises(SystemExit) as ended:
         main(["validate", str(file)])
-    [line] = "".join(capsys.readouterr()).splitlines()
-    assert (ended.value.code, line.partition(": ")[0], line) == (0, str(file), said)
+    [line] = [each for each in "".join(capsys.readouterr()).splitlines() if each.startswith(f"{file}: ")]
+    assert (ended.value.code, line) == (0 if "nodes" in content else 1, said)
 
 
 def test_an_invalid_json_file_does_not_hide_other_files(
