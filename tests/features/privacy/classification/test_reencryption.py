@@ -52,7 +52,7 @@ def run_everything(node: EmbeddedNode) -> list[str]:
         node,
         "all",
         step("hello", "set", values={"text": "hello {{ inputs.who }}", "big": "{{ inputs.big }}"}),
-        ECHO | {"policy": {"concurrency": {"max": 1, "key": "inputs.who"}}},
+        ECHO | {"policy": {"concurrency": {"max": 1, "key": "inputs.who", "scope": "workflow"}}},
         step("keep", "cache", cache_op="set", cache_key="{{ inputs.who }}"),
         step("note", "variable", var_op="set", var_name="v"),
         step("say", "log", message="{{ inputs.who }}"),
@@ -134,7 +134,7 @@ def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp
         name,
         step("first", "expression", expression="inputs.person"),
         step("loop", "while_loop", condition="index < 1"),
-        body | {"policy": {"concurrency": {"max": 1, "key": "item.who"}}},
+        body | {"policy": {"concurrency": {"max": 1, "key": "item.who", "scope": "workflow"}}},
         edges="first>loop loop>try>body",
     )
     failed = run(served, name, person={"who": who})
