@@ -48,3 +48,20 @@ def test_a_refused_save_is_shown_at_its_field(editor: Page) -> None:
             expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     expect(panel(page).get_by_role("heading", name="pay", exact=True)).to_be_visible()
     expect(panel(page).get_by_text(re.compile(r"another workflow \(holds-key\)"))).to_be_visible()
+
+
+def test_unknown_keys_can_be_turned_into_notes(editor: Page) -> None:
+    edges = [{"source": "pay", "target": "audit", "owner": "cy"}]
+    nodes = [LOGS[0] | {"owner": "bob"}, LOGS[1]]
+    open_workflow(editor, {"language": 2, "owner": "ann", "nodes": nodes, "edges": edges})
+    buttons = editor.get_by_role("button", name="Ignore this key")
+    for left in (3, 2, 1):
+        expect(buttons).to_have_count(left)
+        buttons.first.click()
+    expect(editor.locator(".verdict")).to_have_text("No validation errors")
+    with editor.expect_request(
+        lambda sent: sent.method == "POST" and sent.url.endswith("/v1/workflows")
+    ) as request:
+        save_as(editor, "with-notes")
+    saved = request.value.post_data_json["workflow"]
+    assert [each["_owner"] for each in (saved, saved["nodes"][0], saved["edges"][0])] == ["ann", "bob", "cy"]

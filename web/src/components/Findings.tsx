@@ -24,9 +24,11 @@ function describeFinding({ step, path, message }: ValidationIssue) {
 interface FindingsProps {
   verdict: FindingLists
   onChoose: (step: string) => void
+  /** Turns an unknown key, which no form shows, into a note that the node ignores. */
+  onIgnoreKey?: (path: string) => void
 }
 
-export function Findings({ verdict, onChoose }: FindingsProps) {
+export function Findings({ verdict, onChoose, onIgnoreKey }: FindingsProps) {
   const all = allOf(verdict)
   return (
     <ul>
@@ -37,7 +39,16 @@ export function Findings({ verdict, onChoose }: FindingsProps) {
               {one.step}
             </button>
           )}{" "}
-          {describeFinding(one)}
+          {describeFinding(one)}{" "}
+          {one.unknownKey && onIgnoreKey && (
+            <button
+              className="link"
+              title="Add _ to the start of its name"
+              onClick={() => onIgnoreKey(one.unknownKey!)}
+            >
+              Ignore this key
+            </button>
+          )}
         </li>
       ))}
       {all.length > SHOWN_MAX && <li>{all.length - SHOWN_MAX} more</li>}

@@ -16,6 +16,8 @@ export interface ValidationIssue {
   message: string
   /** The zero-based offset of the error in the field's text, in code points. */
   position?: number
+  /** For an unknown key of the workflow, a step or an edge: its full path, such as `nodes[3].owner`. */
+  unknownKey?: string
 }
 
 export interface ValidationResult {
@@ -28,6 +30,9 @@ export interface ValidationResult {
   isCurrent: boolean
 }
 
+/** Matches the path of a key that is directly on the workflow, a step or an edge. */
+export const OWN_KEY = /^(?:(nodes|edges)\[(\d+)\]\.)?([^.[]+)$/
+
 /** Resolve a problem's path, such as `nodes[3].data.condition`, to a step and a field. */
 export function toValidationIssue(place: ProblemLocation, definition: Definition): ValidationIssue {
   const found = locateIssue(place, definition)
@@ -37,6 +42,7 @@ export function toValidationIssue(place: ProblemLocation, definition: Definition
     ...found,
     message: place.advice ? `${message}. ${place.advice}` : message,
     position: place.position ?? undefined,
+    unknownKey: message.includes("unknown key ") && OWN_KEY.test(place.path) ? place.path : undefined,
   }
 }
 

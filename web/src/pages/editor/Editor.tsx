@@ -200,7 +200,7 @@ function EditorContent(start: EditorOptions) {
               setDialog(undefined)
               if (step) choose(step)
               else setGraph((before) => withSelection(before, {}))
-              showToast(`Cannot save: ${step} ${message}`, { bad: true })
+              showToast(`Cannot save: ${step && `${step}: `}${message}`, { bad: true })
             }}
             onClose={() => setDialog(undefined)}
           />,

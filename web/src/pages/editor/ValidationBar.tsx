@@ -3,6 +3,7 @@
 import { Findings } from "../../components/Findings"
 import type { ValidationResult } from "../../components/useValidation"
 import { useEditor } from "./editorContext"
+import { withIgnoredKey } from "./ignoredKeys"
 
 /** A valid workflow gets no status color, because it can still fail when it runs. */
 function summarizeValidation(verdict: ValidationResult | undefined): [text: string, look?: string] {
@@ -13,7 +14,7 @@ function summarizeValidation(verdict: ValidationResult | undefined): [text: stri
 }
 
 export function ValidationBar() {
-  const { verdict, choose, graph } = useEditor()
+  const { verdict, choose, graph, change } = useEditor()
   const isEmpty = !graph.steps.length && !verdict?.errors.length
   const [text, look] = isEmpty ? ["No steps yet"] : summarizeValidation(verdict)
   return (
@@ -22,7 +23,13 @@ export function ValidationBar() {
         {look && <i aria-hidden="true" />}
         {text}
       </span>
-      {verdict && <Findings verdict={verdict} onChoose={choose} />}
+      {verdict && (
+        <Findings
+          verdict={verdict}
+          onChoose={choose}
+          onIgnoreKey={(path) => verdict.isCurrent && change("", (before) => withIgnoredKey(before, path))}
+        />
+      )}
     </div>
   )
 }
