@@ -20,6 +20,7 @@ from node.language.packages.lint import check_parameters, mistyped_fields, unkno
 from node.language.plan import Plan
 from node.language.v2.formats.lint import check_format_steps
 from node.language.v2.lint.branches import check_cache_races, check_merges, check_shared_totals
+from node.language.v2.lint.decisions import check_bypassed_decisions, check_unused_approvals
 from node.language.v2.lint.fact_checks import check_ignored_facts
 from node.language.v2.lint.fallbacks import check_fallbacks
 from node.language.v2.lint.fields import check_ineffective_fields, check_misplaced_fields, check_time_zones
@@ -27,6 +28,7 @@ from node.language.v2.lint.lifecycle_checks import check_restarts
 from node.language.v2.lint.loops import check_null_cursors
 from node.language.v2.lint.names import check_hyphenated_names, check_missing_input, check_misspelled_inputs
 from node.language.v2.lint.ports import check_edge_ports, check_lost_error_ports, check_port_names
+from node.language.v2.lint.results import check_ignored_data, check_whole_results
 from node.language.v2.lint.signed_links import check_signed_links
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 
@@ -50,6 +52,10 @@ _VERSION_2_CHECKS: Final = (
     check_format_steps,
     check_signed_links,
     check_merges,
+    check_bypassed_decisions,
+    check_unused_approvals,
+    check_whole_results,
+    check_ignored_data,
     check_shared_totals,
     check_cache_races,
     check_restarts,

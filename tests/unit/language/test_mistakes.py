@@ -51,6 +51,7 @@ A, B, C = (step(id, "number", value=value) for id, value in (("a", 100), ("b", 1
 PAY = step("pay", "http", method="POST", url="https://shop.example/refunds")
 GET = step("get", "http", url="https://shop.example/order")
 CHECK = step("check", "condition", condition="1 > 2")
+FILTER = step("some", "filter", condition="item > 5")
 BOSS = step("boss", "approval")
 SIZE = step("size", "switch", cases=[{"when": "1 > 2", "output_path": "big"}, {"is_default": True}])
 SUM = step("sum", "operation", op="add")
@@ -112,6 +113,37 @@ MISTAKES = {
     "misspelled input": (
         "nodes[0].data",
         flow([step("e", "expression", expression="inputs.dryrun ?? false")], inputs={"dry_run": {}}),
+    ),
+    "edge around an approval": (
+        "nodes[2]",
+        flow([GET, BOSS, PAY], "get boss", "boss:approved pay", "get pay"),
+    ),
+    "approval without edge": ("nodes[0]", flow([BOSS, PAY])),
+    "port named success": ("edges[0].sourceHandle", flow([GET, PAY], "get:success pay")),
+    "expression on an edge": (
+        "edges[0].sourceHandle",
+        flow([GET, PAY], {"source": "get", "target": "pay", "condition": "input.total > 1000"}),
+    ),
+    "length of a result object": (
+        "nodes[2].data",
+        flow([GET, FILTER, step("n", "expression", expression="length(input)")], "get some", "some n"),
+    ),
+    "result of a condition as body": (
+        "nodes[2].data",
+        flow([GET, CHECK, step("p", "http", **PAY["data"], body="{{ input }}")], "get check", "check:true p"),
+    ),
+    "field behind a condition": (
+        "nodes[2].data",
+        flow([GET, CHECK, step("n", "expression", expression="input.id ?? 0")], "get check", "check:true n"),
+    ),
+    "constant key": ("nodes[1].data.key", flow([GET, step("u", "unique", key='"email"')], "get u")),
+    "reduce without accumulator": (
+        "nodes[1].data.expression",
+        flow([GET, step("r", "reduce", expression="item")], "get r"),
+    ),
+    "date ordered as text": (
+        "nodes[1].data",
+        flow([GET, step("f", "filter", condition='item.due >= "01.01.2027"')], "get f"),
     ),
     "version 1 with a class": ("nodes[0].class", flow([A | {"class": "health"}], language=1)),
     "version 1 with a limit": (
@@ -208,6 +240,14 @@ RIGHT = {
     "reading a count": flow([UP, step("read", "counter", counter_op="get")], "up read"),
     "cache on alternative branches": flow([CHECK, SET, DELETE], "check:true set", "check:false delete"),
     "index of a while loop": flow([step("w", "while_loop", condition="index < 3"), A], "w:body a"),
+    "approval only above a limit": flow(
+        [GET, CHECK, BOSS, PAY], "get check", "check:true boss", "boss:approved pay", "check:false pay"
+    ),
+    "approval after a failure": flow([GET, BOSS, PAY], "get:error boss", "boss:approved pay", "get pay"),
+    "approval as the last step": flow([PAY, BOSS], "pay boss"),
+    "length of the array in a result": flow(
+        [GET, FILTER, step("n", "expression", expression="length(input.filtered)")], "get some", "some n"
+    ),
     "plain version 1": version_1([A, B, SUM], "a sum", "b sum"),
     "version 1 condition": filtered('item.total * 2 > 5 && item.name.includes("a < b")'),
     "file of the original editor": version_1(

@@ -124,7 +124,9 @@ class _FallbackParser(ExpressionParser):
         if fields is None or name in fields:
             return None if fields is None else fields[name]
         is_input = fields is self._given and name in self._inputs
-        if meant := likely_spelling(name, fields, 2) or (is_input and f"inputs.{name}"):
+        is_wrapped = "value" in fields and not fields.keys().isdisjoint(("condition_met", "matched"))
+        meant = likely_spelling(name, fields, 2) or (is_input and f"inputs.{name}")
+        if meant := meant or (is_wrapped and f"value.{name}"):
             text = f"there is no field {name!r} here, so the fallback would always be used; did you mean {meant!r}?"
             self._misspelled.append((self.at - 1, text))
         return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from difflib import get_close_matches
+from typing import Final
 
 from node.language.definition import ALWAYS_PORT, FlowEdge, ValidationIssue
 from node.language.plan import Plan
@@ -17,6 +18,11 @@ from node.language.v2.steps.approval_forms import REMIND
 
 _READS_ERROR = re.compile(r"(?<![\w.])input\??\.error\b")
 _SEARCHES_MAX = 100
+
+_PORT_FIELDS: Final = ("path", "output_path", "true_path", "false_path", "condition_met")
+"""The fields of a result that select a port."""
+_EXPRESSION: Final = re.compile(r"[=!]=|\w\s*[<>]=?\s*\S|\{\{|\b(?:inputs?|node)\.")
+_OUTCOMES: Final = frozenset({"success", "ok", "done", "completed", "default", "failure", "failed", "fail"})
 
 
 def check_edge_ports(plan: Plan) -> Iterable[ValidationIssue]:
@@ -107,11 +113,11 @@ def _why_never_taken(step: Step, port: str) -> str:
         return ""
     for similar in get_close_matches(port[:20].lower(), (ERROR_PORT, ALWAYS_PORT), n=1, cutoff=0.8):
         return f"; did you mean {similar!r}?"
+    if _EXPRESSION.search(port):
+        return ", because an edge cannot evaluate an expression; put a condition step between the two steps"
+    if step.type in ("http", "sub_workflow") and port in _OUTCOMES:
+        return "; an edge without a port is followed after a success, and the port 'error' after a failure"
     values = data.get("values") if step.type == "set" and shape_of(step) is not None else None
     if isinstance(values, dict) and values.keys().isdisjoint(_PORT_FIELDS):
         return ", because its values have no `path`; branch with a condition step, or remove the port"
     return ""
-
-
-_PORT_FIELDS = ("path", "output_path", "true_path", "false_path", "condition_met")
-"""The fields of a result that select a port."""
