@@ -45,8 +45,6 @@ _TAKES_ARRAY: Final = _RETURNS_WRAPPED_ARRAY | {
 }
 _REDUNDANT_FIELDS: Final = (("method", "GET"), ("parser", "json"))
 """Ignored fields of the original engine's examples that only repeat the default."""
-_IN_ORIGINAL_EXAMPLES: Final = ("data.method", "data.timeout")
-"""The version 2 fields that the original editor's own examples contain."""
 
 
 def check_missing_language(plan: Plan, tree: Mapping[str, Any]) -> Iterator[ValidationIssue]:
@@ -55,15 +53,15 @@ def check_missing_language(plan: Plan, tree: Mapping[str, Any]) -> Iterator[Vali
         return
     definition = plan.definition
     # Unknown step types are errors, which the caller reports.
-    features = version_2_features(tree, {step.type for step in definition.steps})
+    types = {step.type for step in definition.steps}
     if _is_from_original_editor(tree):
-        features = (each for each in features if not each.path.endswith(_IN_ORIGINAL_EXAMPLES))
+        tree = {"nodes": [_without_example_fields(node) for node in tree["nodes"]]}
         misread: Iterator[ValidationIssue] = iter(())
     else:
         misread = chain(
             _dead_ports(definition), _misread_steps(plan), _late_references(plan), _ignored_keys(plan, tree)
         )
-    for found in islice(features, 1):
+    for found in islice(version_2_features(tree, types), 1):
         yield ValidationIssue(found.path, f'{found.message}, or "language": 1 if it is written for version 1')
         return
     for found in islice(misread, 1):
@@ -84,6 +82,19 @@ def _is_from_original_editor(tree: Mapping[str, Any]) -> bool:
         and all(node and {"position"} <= node.keys() <= {"id", "type", "data", "position"} for node in nodes)
         and all(edge and "id" in edge and edge.get("sourceHandle") not in ("item", "body") for edge in edges)
     )
+
+
+def _without_example_fields(node: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Remove the ignored fields that the `http` steps of the original editor's own examples have."""
+    data = node.get("data")
+    if not isinstance(data, dict) or "label" not in data:
+        return node
+    kept = {
+        name: value
+        for name, value in data.items()
+        if name != "timeout" and (name, value) != ("method", "POST")
+    }
+    return {**node, "data": kept}
 
 
 def check_ignored_features(definition: Definition, tree: Mapping[str, Any]) -> Iterator[ValidationIssue]:

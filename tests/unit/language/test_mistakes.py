@@ -174,6 +174,12 @@ WITHOUT_LANGUAGE = {
         "nodes[3]",
         version_1([*ROWS, step("s", "sort"), step("u", "unique")], "text rows", "rows s", "s u"),
     ),
+    "drawn with DELETE": (
+        "nodes[0].data.method",
+        version_1(
+            [step("a", "http", url="https://shop.example", method="DELETE", label="A") | {"position": {}}]
+        ),
+    ),
     "drawn with a body": (
         "nodes[0].data.body",
         version_1([step("a", "http", url="https://shop.example", body={}) | {"position": {}}]),
@@ -251,7 +257,14 @@ RIGHT = {
     "plain version 1": version_1([A, B, SUM], "a sum", "b sum"),
     "version 1 condition": filtered('item.total * 2 > 5 && item.name.includes("a < b")'),
     "file of the original editor": version_1(
-        [each | {"position": {"x": 0, "y": 0}} for each in (PAY, step("p", "partition", condition="> 1"), A)],
+        [
+            each | {"position": {"x": 0, "y": 0}}
+            for each in (
+                step("pay", "http", **PAY["data"], label="Pay"),
+                step("p", "partition", condition="> 1"),
+                A,
+            )
+        ],
         {"id": "e1", "source": "pay", "target": "p", "sourceHandle": None, "targetHandle": None},
         {"id": "e2", "source": "p", "target": "a", "sourceHandle": "true", "targetHandle": None},
     ),
