@@ -33,16 +33,17 @@ class FolderKeys:
         self._users.pop(None, None)
 
     async def problems(self, client: Client, id: str, file: WorkflowFile) -> list[str]:
-        """Return the formatted problems of keys that need a scope, because of other files or stored versions."""
+        """Return the formatted problems of keys that need a scope, and of data classes that the tenant lacks."""
         unscoped = [key for key in self._keys[id] if not key.scope]
         found: dict[str, str] = {}
-        if unscoped:
+        text = as_json(file.tree)
+        if unscoped or '"class"' in text:
             with suppress(ApiError):  # Older nodes do not know `id`.
-                report = await client.validate(as_json(file.tree), workflow_id=id)
+                report = await client.validate(text, workflow_id=id)
                 found = {
                     each["path"]: each["message"]
                     for each in report["problems"]
-                    if each["code"] == SCOPE_MISSING
+                    if each["code"] in (SCOPE_MISSING, "class_unknown")
                 }
         for key in unscoped:
             pattern = key_pattern(key.name, DEFAULT_TENANT) if key.kind == CONCURRENCY else None

@@ -14,7 +14,6 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
 from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
-from cli.workflows.folder_classes import unknown_class_problems
 from cli.workflows.folder_files import (
     WorkflowFile,
     WorkflowFolder,
@@ -213,7 +212,6 @@ async def plan_valid_workflows(
         if item.action == "none":
             continue
         problems, warnings = await validator.findings(item.file)
-        problems = problems or await unknown_class_problems(client, item.file)
         problems += _id_mismatch(item, item.file)
         if item.action == "register" and item.state != "held":
             problems += await keys.problems(client, item.id, item.file)

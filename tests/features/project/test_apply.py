@@ -283,7 +283,7 @@ def test_missing_secrets_are_listed_and_only_a_signed_webhook_needs_its_own_firs
 
 
 def test_a_plain_folder_uses_file_names_and_the_workflows_folder_uses_ids(tenant: Tenant) -> None:
-    write({"other/first.json": ORDER})
+    write({"other/first.json": {key: ORDER[key] for key in ("language", "nodes")}})
     for folder, id in (("other", "first"), ("workflows", "order")):
         found = json.loads(tenant.cli("plan", folder, "--json").stdout)
         assert (list(found), found["workflows"][0]["id"]) == (["differs", "workflows"], id)
