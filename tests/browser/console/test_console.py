@@ -259,7 +259,7 @@ inputs:
 nodes:
   - {id: big, type: condition, data: {condition: inputs.n > 10}}
   - {id: small, type: expression, data: {expression: "{n: inputs.n}"}}
-  - {id: both, type: expression, data: {expression: input}}
+  - {id: both, type: expression, data: {expression: input}, policy: {timeout_s: 0}}
 edges:
   - {source: big, target: both, sourceHandle: "true"}
   - {source: big, target: small, sourceHandle: "false"}
@@ -277,19 +277,18 @@ def test_a_yaml_file_is_opened_and_warnings_appear_beside_its_steps(page: Page) 
         if name == "broken.yaml":
             expect(page.get_by_text("Could not open broken.yaml: line")).to_be_visible()
             page.get_by_role("link", name="Workflows").first.click()
-    doubt = re.compile("its input now comes from the first edge that is taken")
+    doubt = re.compile("time out immediately")
     expect(page.locator(".verdict")).to_have_text(re.compile(r"No validation errors\. Warnings:"))
     expect(page.locator(".verdict")).to_have_text(doubt)
     expect(page.locator(".step.doubtful")).to_have_text(re.compile("both"))
     page.get_by_role("button", name="Save…").click()
     page.get_by_label("Workflow ID").fill("by-hand")
     page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.locator(".messages")).to_contain_text("Warning: both: ")
     expect(page.get_by_role("heading", name="Versions")).to_be_visible()
     expect(page.locator(".verdict")).to_have_text(doubt)
     page.locator(".verdict").get_by_role("button", name="both").click()
-    expect(page.locator(".panel .note")).to_contain_text(
-        "its input now comes from the first edge that is taken"
-    )
+    expect(page.locator(".panel .note")).to_contain_text("time out immediately")
 
 
 ASKS: dict[str, Any] = {

@@ -108,10 +108,7 @@ def test_a_shop_webhook_with_a_check_and_an_approval(editor: Page, service: Ledg
     save(hand, "shop-refund")
 
     begin_trigger(hand, "webhook", "from-the-shop", "shop-refund")
-    hand.pick("Input mapping", "Map request fields to inputs")
-    hand.write("customer *", "{{ request.body.customer }}")
-    hand.write("amount *", "{{ request.body.amount }}")
-    hand.press("Create")
+    hand.press("Create")  # The body's fields fill the inputs without a mapping.
     address = editor.get_by_role("group", name="Webhook URL", exact=True).inner_text()
     order = json.dumps({"customer": "Bob", "amount": 450}).encode()
     request = urllib.request.Request(address, order, {"Content-Type": "application/json"})
