@@ -144,10 +144,10 @@ def _keyed_response(
     try:
         if wait.kind == "rate":
             count, window_s = _rate_of(wait)
-            slot = keyed.reserve(key, count, window_s, t.now, limits)
+            slot = keyed.reserve(key, count, window_s, t.now, limits, name=wait.name or "")
             return slot if slot > t.now else None
         if wait.kind == "cache_set":
-            keyed.set(key, wait.data or NIL, wait.duration_s or 0.0, t.now, limits)
+            keyed.set(key, wait.data or NIL, wait.duration_s or 0.0, t.now, limits, name=wait.name or "")
             return _found(wait.data or NIL)
         if wait.kind == "cache_get":
             return _cached(t, x, scope, keyed.get(key, t.now))

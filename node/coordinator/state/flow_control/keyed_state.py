@@ -39,11 +39,6 @@ def shared_key(tenant: str, name: str) -> Key:
     return owned_key(tenant, "", name) if name.startswith(_OWNER_MARK) else (tenant, name)
 
 
-def _name_of(key: Key) -> str:
-    """Return a key as the step wrote it."""
-    return key[1][1 + _OWNER_CHARS :] if key[1].startswith(_OWNER_MARK) else key[1]
-
-
 class KeyedLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Limits of the cache and of rate limiters. They are replicated because `apply` enforces them."""
 
@@ -118,13 +113,24 @@ class KeyedState:
         found = self.cache.get(key)
         return found.value if found is not None and found.ends > now else None
 
-    def set(self, key: Key, value: bytes, ttl_s: float, now: float, limits: KeyedLimits) -> None:
-        """Cache a value for `ttl_s` seconds. Raises `KeyedLimitExceeded`."""
-        tenant = key[0]
-        _check_key(key, limits)
+    def set(
+        self,
+        key: Key,
+        value: bytes,
+        ttl_s: float,
+        now: float,
+        limits: KeyedLimits,
+        *,
+        name: str | None = None,
+    ) -> None:
+        """Cache a value for `ttl_s` seconds. Raises `KeyedLimitExceeded`.
+
+        `name` is the key as the step wrote it, if it is stored in another form.
+        """
+        tenant, name = key[0], _checked_name(key, name, limits)
         if len(value) > limits.cache_value_bytes_max:
             most = limits.cache_value_bytes_max
-            text = f"the value for cache key {_name_of(key)!r} has {len(value)} bytes of at most {most}"
+            text = f"the value for cache key {name!r} has {len(value)} bytes of at most {most}"
             raise KeyedLimitExceeded("cache_value_bytes_max", text)
         earlier = self.cache.get(key)
         count = self.cache_counts.get(tenant, 0) + (earlier is None)
@@ -174,12 +180,21 @@ class KeyedState:
 
     # ---- rates ---------------------------------------------------------------------------------------------
 
-    def reserve(self, key: Key, count: int, window_s: float, now: float, limits: KeyedLimits) -> float:
+    def reserve(
+        self,
+        key: Key,
+        count: int,
+        window_s: float,
+        now: float,
+        limits: KeyedLimits,
+        *,
+        name: str | None = None,
+    ) -> float:
         """Reserve and return the earliest time at which no window of `window_s` has more than `count` slots.
 
-        The slots of one key are assigned in request order. Raises `KeyedLimitExceeded`.
+        The slots of one key are assigned in request order. `name` is as in `set`. Raises `KeyedLimitExceeded`.
         """
-        _check_key(key, limits)
+        name = _checked_name(key, name, limits)
         if count > limits.rate_count_max:
             text = f"{count} in one window are more than can be remembered ({limits.rate_count_max})"
             raise KeyedLimitExceeded("rate_count_max", text)
@@ -195,7 +210,7 @@ class KeyedState:
         slots = rate.slots
         if len(slots) >= limits.rate_ahead_max and slots[-limits.rate_ahead_max] > now:
             raise KeyedLimitExceeded(
-                "rate_ahead_max", f"{limits.rate_ahead_max} wait for rate limiter {_name_of(key)!r}"
+                "rate_ahead_max", f"{limits.rate_ahead_max} wait for rate limiter {name!r}"
             )
         slot = now
         if slots:
@@ -295,9 +310,11 @@ def _size(key: Key, value: bytes) -> int:
     return len(key[1]) + len(value) + CACHE_ENTRY_BYTES
 
 
-def _check_key(key: Key, limits: KeyedLimits) -> None:
-    if len(name := _name_of(key)) > limits.key_chars_max:
+def _checked_name(key: Key, name: str | None, limits: KeyedLimits) -> str:
+    name = key[1] if name is None else name
+    if len(name) > limits.key_chars_max:
         raise KeyedLimitExceeded("key_chars_max", f"the key {name[:40]!r}… has {len(name)} characters")
+    return name
 
 
 CACHE: Final = Table(

@@ -177,3 +177,12 @@ def test_an_unknown_scope_and_a_tenant_scope_without_a_key_are_refused(scope, fi
     with pytest.raises(RequestInvalid) as refused:
         compiled(scope=scope)
     assert [problem.path for problem in refused.value.problems] == [f"policy.concurrency.{field}"]
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.parametrize(("length", "is_refused"), [(501, True), (500, False)])
+def test_the_length_limit_applies_to_a_key_as_the_step_wrote_it(is_old, length, is_refused):
+    name = "\x1f".ljust(length, "a")
+    m = Cluster(LEVEL_0_24, a=keyed_plan("cache", "a", is_old=is_old))
+    m.report(m.run("a", "1"), 0, waits(m.plans["a"], 0, "cache_set", name=name, data=b"\x01", duration_s=9.0))
+    assert len(m.state.keyed.cache) == (not is_refused)
