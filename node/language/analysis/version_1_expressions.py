@@ -8,7 +8,7 @@ from typing import Final
 from node.language.expressions.functions import VALUE_FUNCTIONS
 from node.language.values import parse_float
 
-_STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?""")
+STRING_LITERAL: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?""")
 _ARITHMETIC_FUNCTIONS: Final = ("pow", "sqrt", "abs", "floor", "ceil", "round", "min", "max")
 _FUNCTIONS: Final = "|".join(
     (*VALUE_FUNCTIONS, *_ARITHMETIC_FUNCTIONS, "map", "isNull", "coalesce", "contains")
@@ -68,4 +68,4 @@ def _without_strings(expression: str) -> str:
             return "0"
         return '"|"' if "||" in text or "&&" in text else '""'
 
-    return _STRING.sub(replace, expression[:2000])
+    return STRING_LITERAL.sub(replace, expression[:2000])

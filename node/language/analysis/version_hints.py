@@ -6,12 +6,12 @@ import re
 from collections.abc import Container, Iterator, Mapping
 from typing import Any, Final
 
+from node.language.analysis.version_1_expressions import STRING_LITERAL
 from node.language.definition import ValidationIssue
 from node.language.policies.policy import LEVEL2_FIELDS
 from node.language.steps.registry import LEVEL1
 from node.language.v2.step_types import SHAPES
 
-_STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?""")
 _EXPRESSION_SYNTAX: Final = (
     (re.compile(r"(?<![\w.])inputs\.\w"), "`inputs` in an expression"),
     (re.compile(r"[\w)]\s*=>"), "an arrow function"),
@@ -65,7 +65,7 @@ def _features(
         if with_fields and is_ignored and (field.name, value) != ("method", "GET"):
             yield path, f"the field {field.name!r} of {kind!r} steps"
         elif type(value) is str and field.kind == "expression":
-            code = _STRING.sub("''", value)
+            code = STRING_LITERAL.sub("''", value)
             yield from ((path, feature) for syntax, feature in _EXPRESSION_SYNTAX if syntax.search(code))
         elif type(value) is str and _TEMPLATE.search(value):
             yield path, "this template"
