@@ -44,8 +44,14 @@ def _bypasses(steps: Mapping[str, StepPlan], edges: tuple[_Edge, ...]) -> Iterat
         if port in (None, ERROR_PORT) or steps[source].type not in _DECIDING_TYPES:
             continue
         followed = _chain(steps, source)
+        # A decision that handles a failure replaces the edges that follow the failed step's success.
+        first = steps.get(followed[-1][0] if followed else source)
+        failed = {name for name, each in (first.sources if first else ()) if each == ERROR_PORT}
         for edge in edges:
-            if edge[0] != source and edge[0] in steps and _is_implied(steps, edge, followed):
+            if edge[0] == source or edge[0] not in steps:
+                continue
+            before = {name for name, _ in (edge, *_chain(steps, edge[0]))}
+            if failed.isdisjoint(before) and _is_implied(steps, edge, followed):
                 yield source, str(port), edge[0]
 
 
