@@ -18,9 +18,9 @@ from node.language.loading.source import (
     SourceFormat,
     SourceInvalid,
     WorkflowSource,
+    check_yaml_workflow,
     decode_text,
     read_source,
-    require_language,
 )
 from thaiyyal.files import File
 
@@ -63,13 +63,13 @@ def read_workflow_file(path: str) -> WorkflowSource:
             f"{path}` (in a project, `apply` or `dev`), and then use their IDs, as in `thaiyyal-node run --id ID`",
             exits.USAGE,
         )
-    return checked_for_language(path, read_object(path, "a workflow is a JSON object"))
+    return checked_source(path, read_object(path, "a workflow is a JSON object"))
 
 
-def checked_for_language(path: str, source: WorkflowSource) -> WorkflowSource:
-    """Return a workflow's source. Raises `InvalidDocumentFile` if it is YAML and has no `language`."""
+def checked_source(path: str, source: WorkflowSource) -> WorkflowSource:
+    """Return a workflow's source. Raises `InvalidDocumentFile` for a mistake that only its YAML shows."""
     try:
-        return require_language(source)
+        return check_yaml_workflow(source)
     except SourceInvalid as error:
         raise InvalidDocumentFile(path, error.message, error.position) from None
 

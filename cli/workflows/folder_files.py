@@ -19,7 +19,7 @@ from urllib.parse import unquote
 
 from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
-from cli.common.files import InvalidDocumentFile, checked_for_language, file_bytes_max, read_bytes, read_text
+from cli.common.files import InvalidDocumentFile, checked_source, file_bytes_max, read_bytes, read_text
 from cli.common.node_labels import with_node_labels
 from cli.project.layout import document_files, find_project
 from cli.ui.output import one_line
@@ -174,7 +174,7 @@ def _file(
         raise InvalidDocumentFile(
             name, f"rename the file, because its name is the workflow's ID, and {rule}", None
         )
-    check_workflow(name, checked_for_language(name, source))
+    check_workflow(name, checked_source(name, source))
     own = normalized_tree(name, source.json)
     tree = normalized_tree(name, with_node_labels(source.json, on)) if on else own
     if not signature_paths:

@@ -124,20 +124,41 @@ def read_source(text: str, form: SourceFormat | None = None) -> WorkflowSource:
     return WorkflowSource(text, found.json, json.loads(found.json), found.positions)
 
 
-def require_language(source: WorkflowSource) -> WorkflowSource:
-    """Return a workflow that is being submitted. Raises `SourceInvalid` if it is YAML and has no `language`.
+def check_yaml_workflow(source: WorkflowSource) -> WorkflowSource:
+    """Return a workflow that is being submitted. Raises `SourceInvalid` for a mistake that only its YAML shows.
 
-    The original engine never read YAML, so the default of version 1 is almost certainly not what the author means.
+    It must have `language`: the original engine never read YAML, so the default of version 1 is almost certainly not
+    what the author means. A null in a step's data must be written out, because a blank is usually wrong indentation.
     """
     value = source.value
     is_workflow = isinstance(value, dict) and any(key.lower() == "nodes" for key in value)
-    if source.positions is not None and is_workflow and value.get("language") is None:
+    if source.positions is None or not is_workflow:
+        return source
+    if value.get("language") is None:
         raise SourceInvalid(
             "a YAML workflow must state its language version: add the line `language: 2`, "
             "or `language: 1` if it was written for the original engine",
             source.position_of("language") or TextPosition(1, 1),
         )
+    steps = source.positions.children.get("nodes")
+    for step in steps.children.values() if steps is not None else ():
+        data = step.children.get("data")
+        for name, tree in data.children.items() if data is not None else ():
+            if name != "label" and not str(name).startswith("_"):
+                _reject_blanks(name, tree)
     return source
+
+
+def _reject_blanks(name: str | int, tree: PositionTree) -> None:
+    if tree.is_blank:
+        what = repr(name[:100]) if isinstance(name, str) else "this list item"
+        raise SourceInvalid(
+            f"{what} has no value: write one, indent the lines that belong to it, or write null if you mean null. "
+            "A value that starts with # needs quotes",
+            tree.position,
+        )
+    for key, child in tree.children.items():
+        _reject_blanks(key, child)
 
 
 def explain_json_error(error: json.JSONDecodeError, text: str) -> str:

@@ -3,6 +3,7 @@
 `no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are strings, and `1e3` is a number. The only extension is the widely
 used merge key, `<<: *defaults`. Input that JSON cannot express, or that parsers disagree on, is rejected with its
 position: duplicate keys, `.nan`, custom tags, multiple documents, and identifiers that look like numbers (`01067`).
+So is unquoted text of which YAML would drop a part: `! done`, `order #12` and `{amount: 12,50}`.
 
 The result is built from parser events, without recursion. Aliases share the anchored value, and their expanded size is
 counted in advance, so a few lines cannot expand to gigabytes.
@@ -43,6 +44,11 @@ _INVALID_CHARACTER: Final = re.compile(
     "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]"
 )
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_COLON: Final = re.compile(r"\s*:")
+_TEXT_IN_COMMENT: Final = re.compile(r" #(?:([0-9])|(?:[^\s#].*)?\{\{)")
+"""Matches a comment that seems to continue the value before it: `order #12` or `order #{{ id }}`."""
+_NAME_KEYS: Final = ("id", "type", "source", "target", "sourceHandle")
+"""The keys whose values are names, after which `#1` is a comment that numbers the steps."""
 _TEXT_TAG: Final = "tag:yaml.org,2002:str"
 _MERGE: Final = "<<"
 _QUOTES: Final = "put it in quotes if it is a string"
@@ -63,6 +69,7 @@ class PositionTree:
 
     position: TextPosition
     children: dict[str | int, PositionTree] = field(default_factory=dict)
+    is_blank: bool = False  # The value is null because nothing is written.
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +83,8 @@ class ParsedYaml:
 def read_yaml(text: str, *, is_data: bool = False) -> ParsedYaml:
     """Convert one YAML document to JSON. Raises `YamlInvalid` at the first error.
 
-    `is_data` is for a text that the user cannot edit. A value such as `01067` is then a string instead of an error.
+    `is_data` is for a text that the user cannot edit. A value such as `01067` is then a string instead of an error,
+    and `!`, `#` and `,` always mean what the YAML specification says.
     """
     invalid = _INVALID_CHARACTER.search(text)
     if invalid is not None:
@@ -92,7 +100,26 @@ def read_yaml(text: str, *, is_data: bool = False) -> ParsedYaml:
     for event in _events(text):
         reader.handle_event(event)
     root = reader.root or _Node(None, PositionTree(TextPosition(1, 1)), 0, 0)
+    if not is_data:
+        _convert_boolean_ports(root.value)
     return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions)
+
+
+def _convert_boolean_ports(document: Any) -> None:
+    """Replace an unquoted `true` or `false` with the port of that name, if the document is a workflow."""
+    steps = _objects_in(document, "nodes")
+    places = [(edge, "sourceHandle") for edge in _objects_in(document, "edges")] if steps else []
+    for step in steps:
+        if step.get("type") == "switch":
+            places += [(case, "output_path") for case in _objects_in(step.get("data"), "cases")]
+    for parent, key in places:
+        if type(parent.get(key)) is bool:
+            parent[key] = "true" if parent[key] else "false"
+
+
+def _objects_in(parent: Any, key: str) -> list[dict[str, Any]]:
+    items = parent.get(key) if isinstance(parent, dict) else None
+    return [item for item in items if isinstance(item, dict)] if isinstance(items, list) else []
 
 
 def _events(text: str) -> Iterator[yaml.Event]:
@@ -139,6 +166,7 @@ class _Reader:
         self._open: list[_OpenCollection] = []
         self._anchors: dict[str, _Node | None] = {}  # None while the value is being parsed.
         self._size = 0
+        self._key_end = 0  # The index after the latest key.
 
     def handle_event(self, event: yaml.Event) -> None:
         mark = event.start_mark
@@ -166,18 +194,43 @@ class _Reader:
         if _SURROGATE.search(text):
             raise YamlInvalid("an unpaired surrogate is not a valid character", position)
         self._grow(len(text) + 4, position)
+        assert event.end_mark is not None
         if self._wants_key():
             self._key(text, position, is_plain=is_plain)
+            self._key_end = event.end_mark.index
             return
         if event.tag not in (None, "!", _TEXT_TAG):
             raise YamlInvalid(
                 f"{_format_tag(event.tag)} is a YAML tag, and only !!str is supported: {_QUOTES}", position
             )
         value = self._resolved(text, position) if is_plain else text
-        node = _Node(value, PositionTree(position), len(text) + 4, 0)
+        if not event.style and not self._is_data:
+            self._check_unquoted(event, value, event.end_mark.index, position)
+        node = _Node(value, PositionTree(position, is_blank=is_plain and not text), len(text) + 4, 0)
         if event.anchor is not None:
             self._anchors[event.anchor] = node
         self._add(node, position)
+
+    def _check_unquoted(self, event: yaml.ScalarEvent, value: Any, end: int, position: TextPosition) -> None:
+        """Reject an unquoted value of which YAML would drop a part."""
+        key = self._open[-1].key if self._open else None
+        if event.tag == "!":
+            raise YamlInvalid(
+                'YAML drops a ! at the start of an unquoted value: put the value in quotes, "! …"', position
+            )
+        if key is not None and not event.value and not _COLON.match(self._text, self._key_end):
+            raise YamlInvalid(
+                f"{key[:100]!r} is read as a key without a value, because a comma ends a value inside {{ }}: put a "
+                "string that contains a comma in quotes, write a number as 12.50, and write a key as `key: value`",
+                position,
+            )
+        comment = _TEXT_IN_COMMENT.match(self._text, end) if type(value) is str or not event.value else None
+        if comment is not None and not (comment[1] and key in _NAME_KEYS):
+            raise YamlInvalid(
+                "the # starts a comment, so the rest of the line would be lost: put the whole value in quotes, "
+                "or add a space after the # if it is a comment",
+                position,
+            )
 
     def _resolved(self, text: str, position: TextPosition) -> Any:
         """Resolve a plain scalar with the core schema. A number is returned as raw JSON text."""

@@ -253,8 +253,12 @@ def test_yaml_keeps_its_comments_or_says_which_are_lost() -> None:
     ("sides", "gives", "fields"),
     [
         (("{a: 1, b: 2}", "{a: 9, b: 2}", "{b: 2, a: 1}"), "{b: 2, a: 9}", []),
-        (("{a, b, c}", "{b, a, c}", "{a, c, b}"), "{b, a, c}", ["order of data.v"]),
-        (("[{a: 1, b}]", "[{a: 9, b}]", "[{b, a: 1}]"), "[{a: 9, b}]", ["order of data.v.0"]),
+        (
+            ("{a: 1, b: 2, c: 3}", "{b: 2, a: 1, c: 3}", "{a: 1, c: 3, b: 2}"),
+            "{b: 2, a: 1, c: 3}",
+            ["order of data.v"],
+        ),
+        (("[{a: 1, b: 2}]", "[{a: 9, b: 2}]", "[{b: 2, a: 1}]"), "[{a: 9, b: 2}]", ["order of data.v.0"]),
     ],
 )
 def test_column_order_is_preserved_or_conflicts(sides, gives, fields):

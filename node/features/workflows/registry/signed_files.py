@@ -19,10 +19,10 @@ from node.identity.sshsig import SshSignature
 from node.language.loading.source import (
     SourceInvalid,
     WorkflowSource,
+    check_yaml_workflow,
     decode_text,
     encoding_of,
     read_source,
-    require_language,
 )
 
 
@@ -36,7 +36,7 @@ class SignedWorkflow(NamedTuple):
 def parse_signed_file(file: bytes) -> SignedWorkflow:
     """Parse a file from its bytes alone, because its name is not signed. Raises `RequestInvalid`."""
     try:
-        source = require_language(_source_of(decode_text(file)))
+        source = check_yaml_workflow(_source_of(decode_text(file)))
     except SourceInvalid as error:
         raise _invalid(f"the signed file: {error}") from None
     if not isinstance(source.value, dict):

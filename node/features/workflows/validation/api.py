@@ -23,7 +23,7 @@ from node.features.workflows.validation.queries import CheckClassesExist, FindKe
 from node.features.workflows.validation.stored_versions import VersionProblems
 from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
-from node.language.loading.source import SourceInvalid, decode_text, read_source, require_language
+from node.language.loading.source import SourceInvalid, check_yaml_workflow, decode_text, read_source
 from node.language.packages.pins import versions_of
 from node.values.key_collisions import SCOPE_MISSING, unscoped_keys_in
 
@@ -170,10 +170,10 @@ async def list_version_problems(call: Call) -> VersionProblems:
 def _validate_yaml(body: bytes, check: Callable[[bytes], CheckReport]) -> ValidationReport:
     """Return the report for a YAML text, with lines and columns.
 
-    The report also has `workflow`, which is null if the text is not valid YAML or has no `language`.
+    The report also has `workflow`, which is null if the text is not valid YAML or fails `check_yaml_workflow`.
     """
     try:
-        source = require_language(read_source(decode_text(body), "yaml"))
+        source = check_yaml_workflow(read_source(decode_text(body), "yaml"))
     except SourceInvalid as error:
         report = _report(CheckReport(False, str(error), (Problem("", str(error)),), loads=False))
         report.problems[0].locate(error.position)
