@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ LEVEL2_KEYS: Final = ("title", "choices", "format")
 In version 1, `inputs` with a key outside `_LEVEL1_KEYS` is not a declaration. Existing workflows rely on that.
 """
 _CHOICES_SHOWN_MAX: Final = 10
+_HINTS_MAX: Final = 20  # Only this many problems get a spelling suggestion, because the search is slow.
 TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
     "number": (float, int),
@@ -97,7 +99,12 @@ def read_field(
 
     for key in data:
         if key not in _LEVEL1_KEYS and key not in LEVEL2_KEYS and key not in also:
-            report(key, "unknown field")
+            known = sorted({*_LEVEL1_KEYS, *LEVEL2_KEYS, *also})
+            similar = (
+                get_close_matches(key[:100], known, n=1, cutoff=0.7) if len(problems) < _HINTS_MAX else []
+            )
+            hint = f"did you mean {similar[0]!r}?" if similar else f"the fields are {', '.join(known)}"
+            report(key, f"unknown field; {hint}")
     kind = data.get("type")
     if kind is not None and (type(kind) is not str or kind not in TYPES):
         hint = f'; write "type": "string", "format": "{kind}"' if kind in FORMATS else ""

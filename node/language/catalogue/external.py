@@ -258,7 +258,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
         {
             "duration": FieldDoc("How long to wait, such as `30s`, `1h30m`, `3d` or `2w`.", example="1h30m"),
             "until": FieldDoc(
-                "The time at which to continue, instead of `duration`. A time without a zone is in UTC."
+                "The time at which to continue, instead of `duration`. Include its UTC offset, or set `zone`."
             ),
             "zone": FieldDoc("The time zone of `until`.", example="Asia/Bangkok", rare=True),
         },

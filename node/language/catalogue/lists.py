@@ -171,10 +171,15 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"start": 1, "end": 3}, has={"range": [1, 2, 3], "count": 3}),
         {
             "start": FieldDoc("The first number.", 0),
-            "end": FieldDoc("The last number. A range can have at most 9,999 numbers.", 10),
+            "end": FieldDoc(
+                "The last number, which must be set. A range can have at most 9,999 numbers.", example=10
+            ),
             "step": FieldDoc("The increment between numbers. A negative value counts down.", 1),
         },
         begins={"start": 0, "end": 10, "step": 1},
+        level1=Version1Overrides(
+            fields={"end": FieldDoc("The last number. A range can have at most 9,999 numbers.", 10)}
+        ),
     ),
     "reverse": StepTypeDoc(
         "Reverses an array.",

@@ -56,6 +56,8 @@ class UrlRefused(ValueError):
 
 def refusal_without_secrets(error: UrlRefused, url: str) -> str:
     """Return the error's message with the credentials and query of `url` redacted."""
+    if "://" not in url or not _SCHEME.match(url.partition("://")[0]):
+        return "the URL must start with https:// or http://; add https:// before the host name"
     text = str(error).replace(go_quote(url), go_quote(uris.redact_url(url, strict=True)))
     return _INVALID_PORT_MESSAGE.sub(
         "invalid port after host (in a password, write / ? # as %2F %3F %23)", text

@@ -87,6 +87,7 @@ DURATION_S_MAX: Final = 3e9
 VERSION_MAX: Final = 2**31
 VERSION_TEXT: Final = re.compile(f"{LABEL_PATTERN}|[1-9][0-9]{{0,9}}")
 _DIGITS: Final = re.compile(r"\+?0*[1-9][0-9]*")
+_PATH: Final = re.compile(r"(?:node|inputs?|item|variables)(?:[.\[][\w.\[\]'-]{1,200})?")
 _INTEGER_MAX: Final = 2**53
 
 
@@ -199,12 +200,14 @@ def validate_step_data(type_name: str, shape: StepShape, data: Mapping[str, Any]
         field = known.get(name)
         if field is None:
             if name != "label" and not name.startswith("_") and not shape.open:
-                suggestions = get_close_matches(name, known, n=1)
+                suggestions = get_close_matches(name, known, n=1, cutoff=0.65)
                 hint = (
                     f"; did you mean {suggestions[0]!r}?"
                     if suggestions
                     else f"; {type_name} has {_listed(known)}"
                 )
+                if not suggestions and "body" in known and "body" in data:
+                    hint += ". If it is part of the body, move it into `body`"
                 if advice := misplaced_field_advice(name):
                     hint = f"; {advice}"
                 found.append((name, f"unknown field {name!r}{hint}"))
@@ -235,7 +238,14 @@ def _problem(field: DataField, value: Any) -> str | None:
         return _value_problem(field, value)
     if has_template(value):
         return f"cannot be a template: {field.why_fixed}" if field.fixed else None
-    return _value_problem(field, value)
+    problem = _value_problem(field, value)
+    return problem if problem is None or field.fixed else problem + missing_braces_hint(value)
+
+
+def missing_braces_hint(value: Any) -> str:
+    """Return the end of an error message for a literal that looks like an expression, or else an empty string."""
+    is_path = type(value) is str and _PATH.fullmatch(value) is not None
+    return f'; to read a value, add braces: "{{{{ {value} }}}}"' if is_path else ""
 
 
 def _value_problem(field: DataField, value: Any) -> str | None:
@@ -274,7 +284,7 @@ def _cases_problem(value: Any) -> str | None:
         if case.get("is_default") is not None and type(case["is_default"]) is not bool:
             return f"case {position}, is_default must be true or false"
         if case.get("output_path") is not None and type(case["output_path"]) is not str:
-            return f"case {position}, output_path must be a string"
+            return f"case {position}, output_path must be a string; add quotes"
         if case.get("is_default"):
             if position != len(value) - 1:
                 return f"the default case is case {position}; it must be the last"

@@ -162,6 +162,8 @@ def parse_rule(when: Mapping[str, Any]) -> RecurrenceRule:
         raise WhenInvalid("when", f"needs one of {', '.join(_KEYS)}{found}")
     [kind] = given
     for name in when:
+        if name.lower().replace("_", "") in ("timezone", "tz"):
+            raise WhenInvalid(f"when.{name}", "is not a known field; did you mean `zone`?")
         if name not in _KEYS[kind]:
             raise WhenInvalid(
                 f"when.{name}",

@@ -39,6 +39,9 @@ def tokenize(text: str) -> list[ExpressionToken]:
             shown = text[position]
             hint = " (unclosed string)" if shown in "\"'" else ""
             hint = " (compare with ==)" if shown == "=" else hint
+            hint = (
+                '; write a filter as a function, such as round(x), and "or" as ||' if shown == "|" else hint
+            )
             hint = f"; write {bracket_notation(text, position)}" if shown.isalnum() else hint
             raise ExpressionError(f"unexpected {shown!r}{hint}", position, text)
         kind = match.lastgroup or ""

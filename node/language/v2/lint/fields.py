@@ -12,6 +12,7 @@ from node.language.v2.expressions import dates
 from node.language.v2.expressions.spelling import likely_spelling
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.lint.names import PER_ELEMENT_TYPES
+from node.language.v2.shapes import missing_braces_hint
 from node.language.v2.step_types import shape_of
 
 _GIVES_OBJECT_WITH_ARRAY: Final = PER_ELEMENT_TYPES - {"reduce", "find"} | {
@@ -67,6 +68,9 @@ def check_ineffective_fields(plan: Plan) -> Iterable[ValidationIssue]:
         if step.type == "http" and data.get("body") is not None and data.get("method") is None:
             text = f'{step.id!r} has a body but no method, so it would send a GET; write "method": "POST", or "GET"'
             yield ValidationIssue(path, text)
+        if step.type == "for_each" and type(items := data.get("items")) is str and "{{" not in items:
+            hint = missing_braces_hint(items) or '; write an array, or a template such as "{{ inputs.rows }}"'
+            yield ValidationIssue(f"{path}.items", f"must be an array, but this is a string{hint}")
         if step.type == "range" and data.get("end") is None:
             yield ValidationIssue(path, f"{step.id!r} does not say where the range ends; set `end`")
         for field in getattr(shape_of(step.step), "fields", ()):

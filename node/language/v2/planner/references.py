@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from node.language.definition import FlowEdge
 from node.language.steps.base import Step
 from node.language.v2.expressions.grammar import CompiledExpression
+from node.language.v2.expressions.missing_fields import field_hint
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.planner.handlers import describe_scope
 from node.language.v2.planner.step_graph import (
@@ -59,7 +60,9 @@ class References:
     def _reference(self, step: Step, name: str, pairs: set[tuple[str, str]]) -> None:
         path = f"{self._graph.path_of(step.id)}.data"
         if name not in self._graph.steps:
-            self._graph.problem(path, f"node.{name}: there is no step with this id")
+            others = (id for id in self._graph.steps if id != step.id)
+            hint = field_hint(name, others) if len(self._graph.problems) < SHOWN_MAX else ""
+            self._graph.problem(path, f"node.{name}: there is no step with this id{hint}")
             return
         if name == step.id:
             self._graph.problem(path, f"node.{name}: a step cannot read its own result")

@@ -230,6 +230,12 @@ def test_forbidden_requests_are_never_sent() -> None:
     assert not server.asked
 
 
+@pytest.mark.parametrize("url", ["127.0.0.1:80/a", "shop.example:80/a", "shop.example/a?next=https://b"])
+def test_a_url_without_a_scheme_gets_a_correction(url: str) -> None:
+    refused = failure(Server(), {"url": url})
+    assert (refused.code, "add https://" in refused.text) == ("url_refused", True)
+
+
 def test_a_password_with_a_bare_slash_is_not_in_the_refusal() -> None:
     refused = failure(Server(), {"url": "https://ann:s3/cret@example.com/"})
     assert refused.code == "url_refused"
