@@ -10,6 +10,7 @@ from node.coordinator.compiler import language_compiler
 from node.errors import RequestInvalid
 from node.language import codec
 from node.language.input_names import misspelled_inputs
+from node.language.spelling import INFLECTIONS, likely_spelling
 from node.values.input_binding import bind_opaque_inputs
 from node.values.references import PayloadReference, object_of
 from tests.support.rigs.saga_rig import SagaDriver, step, workflow
@@ -22,7 +23,7 @@ customerId:custmerId created_at:create_at größe:Größe
 OTHER_NAMES = """
 user_ip:user_id address1:address2 address:address2 start_date:end_date min:max x:y id:uid age:page weight:height
 state:stage content:context event_date:event_data pos_x:pos_z point:point_x last_name:list_name created_at:created_by
-sender:gender requests:request to:top
+sender:gender requests:request to:top id:_id type:@type lat:alt
 """
 DELETE = workflow([step("act", "expression", expression="inputs.dry_run ?? false")]) | {
     "inputs": {"dry_run": {"type": "boolean"}}
@@ -40,6 +41,14 @@ def test_a_typo_is_found(pair):
 def test_a_different_name_is_no_typo(pair):
     declared, given = pair.split(":")
     assert misspelled_inputs([declared], [given]) == []
+
+
+@pytest.mark.parametrize("pair", ["user:users", "labels:label", "force:forced", "updated:updates"])
+def test_an_inflection_is_a_typo_only_for_a_caller(pair):
+    declared, given = pair.split(":")
+    assert misspelled_inputs([declared], [given])
+    assert misspelled_inputs([declared], [given], endings=INFLECTIONS) == []
+    assert likely_spelling(given, [declared], 4) is None
 
 
 def test_only_an_undeclared_name_beside_an_omitted_one_counts():

@@ -6,14 +6,14 @@ the fallback. A name is reported only if it is a slip away from one that exists.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan, StepPlan
+from node.language.spelling import NAMES_MAX, likely_spelling
 from node.language.v2.expressions.grammar import ExpressionParser
 from node.language.v2.expressions.scope import Closure
-from node.language.v2.expressions.spelling import likely_spelling
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.expressions.tokens import ExpressionToken
 from node.language.v2.lint.names import PER_ELEMENT_TYPES
@@ -52,9 +52,12 @@ _RESULT_FIELDS: Final = {
 
 
 def check_fallbacks(plan: Plan) -> Iterator[ValidationIssue]:
-    """Report a misspelled built-in name or function parameter, or field of a result whose fields are all known."""
+    """Report a misspelled built-in name or function parameter, or field of a result whose fields are all known.
+
+    The check ends when its budget is used up. Each parsed character, merged field and compared name costs one unit.
+    """
     results = {step.id: _result_fields(plan, step) for step in plan.steps}
-    chars_left = parsed_chars_max
+    budget = parsed_chars_max
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data = step.step.data
         expressions = data.expressions if isinstance(data, StepData) else ()
@@ -64,15 +67,16 @@ def check_fallbacks(plan: Plan) -> Iterator[ValidationIssue]:
             continue
         given = None
         if step.type not in (*PER_ELEMENT_TYPES, "while_loop") and not plan.is_compensation_entry(step):
-            given = _union(
-                _FAILURE if port == "error" else results.get(source) for source, port in step.sources
-            )
+            sources = [_FAILURE if port == "error" else results.get(source) for source, port in step.sources]
+            budget -= sum(len(each or ()) for each in sources)
+            given = _union(sources) if budget >= 0 else None
         for text in dict.fromkeys(texts):
-            chars_left -= len(text)
-            if chars_left < 0:
+            budget -= len(text)
+            if budget < 0:
                 return
-            parser = _FallbackParser(text, given, results, plan.definition.inputs)
+            parser = _FallbackParser(text, given, results, plan.definition.inputs, budget)
             parser.parse()
+            budget = parser.budget
             for problem in dict.fromkeys(parser.hidden):
                 yield ValidationIssue(f"nodes[{step.step.index}].data", problem)
 
@@ -106,10 +110,11 @@ class _FallbackParser(ExpressionParser):
     """Parses a valid expression, and collects in `hidden` the misspellings that have a fallback."""
 
     def __init__(
-        self, text: str, given: _Fields, results: Mapping[str, _Fields], inputs: Container[str]
+        self, text: str, given: _Fields, results: Mapping[str, _Fields], inputs: Container[str], budget: int
     ) -> None:
         super().__init__(text)
         self.hidden: list[str] = []
+        self.budget = budget
         self._given = given
         self._results = results
         self._inputs = inputs
@@ -120,12 +125,16 @@ class _FallbackParser(ExpressionParser):
         while self._misspelled and self._misspelled[-1][0] >= start:
             self.hidden.append(self._misspelled.pop()[1])
 
+    def _likely_spelling(self, name: str, names: Collection[str], chars_min: int) -> str | None:
+        self.budget -= min(len(names), NAMES_MAX)
+        return likely_spelling(name, names, chars_min) if self.budget >= 0 else None
+
     def _read(self, fields: _Fields, name: str) -> _Fields:
         if fields is None or name in fields:
             return None if fields is None else fields[name]
         is_input = fields is self._given and name in self._inputs
         is_wrapped = "value" in fields and not fields.keys().isdisjoint(("condition_met", "matched"))
-        meant = likely_spelling(name, fields, 2) or (is_input and f"inputs.{name}")
+        meant = self._likely_spelling(name, fields, 2) or (is_input and f"inputs.{name}")
         if meant := meant or (is_wrapped and f"value.{name}"):
             text = f"there is no field {name!r} here, so the fallback would always be used; did you mean {meant!r}?"
             self._misspelled.append((self.at - 1, text))
@@ -158,7 +167,7 @@ class _FallbackParser(ExpressionParser):
             return run
         if name in _NAMES or name in (self._given or ()):
             self._fields[run] = self._given if name == "input" else (self._given or {}).get(name)
-        elif meant := likely_spelling(name, (*self.bound, *_NAMES), 3):
+        elif meant := self._likely_spelling(name, (*self.bound, *_NAMES), 3):
             text = f"the fallback would hide the unknown name {name!r}; did you mean {meant!r}?"
             self._misspelled.append((start, f"{text} To read a field of the input, write input.{name}"))
         else:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from node.coordinator.payload_validation import check_payload
+from node.language.v2.lint import fallbacks
 
 SOURCES: dict[str, dict[str, Any]] = {
     "set": {
@@ -73,3 +74,15 @@ def test_a_misspelled_name_with_a_fallback_is_refused(
 )
 def test_a_name_that_can_exist_is_accepted(source: str, port: str | None, expression: str) -> None:
     assert problems_of(source, port, expression) == []
+
+
+def test_the_comparisons_of_all_steps_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    searched: list[int] = []
+    monkeypatch.setattr(
+        fallbacks, "likely_spelling", lambda _name, names, _chars: searched.append(len(names))
+    )
+    monkeypatch.setitem(
+        SOURCES, "set", {"type": "set", "data": {"values": {f"v{at}": 1 for at in range(900)}}}
+    )
+    assert problems_of("set", None, "[" + ",".join(f"q{at}??0" for at in range(400)) + "]") == []
+    assert fallbacks.parsed_chars_max / 2 < sum(searched) <= fallbacks.parsed_chars_max
