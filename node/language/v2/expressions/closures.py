@@ -23,6 +23,7 @@ from node.language.v2.expressions.scope import (
     emulate_release_0_1,
 )
 from node.language.v2.expressions.tokens import WORD, bracket_notation
+from node.language.v2.expressions.typed_strings import check_timestamp_comparison, check_typed_equality
 from node.language.values import INTEGER_EXACT_MAX, Bytes, Int64, Value, parse_big_integer
 
 
@@ -285,7 +286,10 @@ _OPERATIONS: dict[str, Callable[[Value, Value], Value]] = {
 
 
 def binary(sign: str, left: Closure, right: Closure, position: int, *, is_text: bool) -> Closure:
-    """Build the closure for a binary operator. With `is_text`, it joins and orders numeric strings as text."""
+    """Build the closure for a binary operator.
+
+    With `is_text`, it joins and orders numeric strings and timestamps as text, and "true" is simply unequal to true.
+    """
     if sign == "+":
         return _fast_add(left, right, position, is_text=is_text)
     if sign == "*":
@@ -331,16 +335,22 @@ def _membership(left: Closure, right: Closure, position: int) -> Closure:
 def _comparison(
     sign: str, position: int, *, is_text: bool
 ) -> Callable[[Value, Value, ExpressionScope], Value]:
-    """Return a function that compares values of any type, and rejects numeric strings that are used as numbers."""
+    """Return a function that compares values of any type, and rejects strings that are used as another type."""
     operation = _OPERATIONS[sign]
-    check = check_equality if sign in ("==", "!=") else None if is_text else check_comparison
+    is_equality = sign in ("==", "!=")
 
     def compare(first: Value, second: Value, scope: ExpressionScope) -> Value:
         try:
             if scope.work_left is not None:
                 scope.charge_work(first, second)
-            if check is not None and (type(first) is str or type(second) is str):
-                check(first, second)
+            if type(first) is str or type(second) is str:
+                if is_equality:
+                    check_equality(first, second)
+                    if not is_text:
+                        check_typed_equality(first, second)
+                elif not is_text:
+                    check_comparison(first, second)
+                    check_timestamp_comparison(operation, first, second)
             return operation(first, second)
         except ExpressionError as error:
             raise _with_position(error, position) from None

@@ -20,7 +20,7 @@ from zoneinfo import ZoneInfo
 from node.language.datetimes import AmbiguousDatetime, parse_iso_datetime, parse_mail_date
 from node.language.v2.expressions.date_patterns import PATTERN_CHARS_MAX, pattern_problem
 from node.language.v2.expressions.operators import kind_name, number
-from node.language.v2.expressions.scope import ExpressionError, emulate_release_0_1
+from node.language.v2.expressions.scope import ExpressionError, emulate_release_0_1, reject_mistake
 from node.language.v2.expressions.time_zones import from_local_time, with_offset, zone_of
 from node.language.values import Value
 
@@ -108,6 +108,19 @@ def from_epoch(seconds: float) -> datetime:
         return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
     except (OverflowError, ValueError) as error:
         raise ExpressionError(f"{seconds} seconds is out of the range of dates") from error
+
+
+def from_epoch_millis(milliseconds: float) -> datetime:
+    """Convert Unix milliseconds, and reject the seconds of 2001 to 2099, which would give early 1970.
+
+    A whole hour is accepted, because it can be a date of birth.
+    """
+    if 1e9 <= milliseconds < 4.1e9 and milliseconds % 3_600_000:
+        reject_mistake(
+            "the number looks like seconds, and would give a date in 1970; use fromEpoch(x), "
+            "or fromEpoch(x / 1000) if that date is right"
+        )
+    return from_epoch(milliseconds / 1000.0)
 
 
 def epoch(value: Value) -> float:

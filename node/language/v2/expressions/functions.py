@@ -903,7 +903,7 @@ FUNCTIONS: dict[str, FunctionSpec] = {
     "fromEpochMillis": FunctionSpec(
         1,
         1,
-        lambda s: dates.from_epoch(number(s, "fromEpochMillis") / 1000.0),
+        lambda s: dates.from_epoch_millis(number(s, "fromEpochMillis")),
         "the date for a Unix time in milliseconds",
     ),
     "dateAdd": FunctionSpec(

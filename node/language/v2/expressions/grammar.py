@@ -29,7 +29,7 @@ No Python source is generated. An expression is limited to `TEXT_MAX` characters
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -38,6 +38,7 @@ from node.language.v2.expressions.functions import FUNCTIONS, FunctionCall, bind
 from node.language.v2.expressions.numeric_strings import is_text_literal
 from node.language.v2.expressions.scope import Closure, ExpressionError, ExpressionScope, LambdaFunction
 from node.language.v2.expressions.tokens import WORD, ExpressionToken, bracket_notation, tokenize, unquote
+from node.language.v2.expressions.typed_strings import is_boolean_text
 from node.language.values import Value
 
 TEXT_MAX = 10_000
@@ -212,6 +213,15 @@ class ExpressionParser:
         run = operand.body if isinstance(operand, LambdaFunction) else operand
         return run in self.texts and (run not in self.compositions or self.compositions[run].sign != "text")
 
+    @cached_property
+    def tests_both_booleans(self) -> bool:
+        """Return whether the expression provides for a boolean and its text, as `x == true || x == "true"` does."""
+        tests: dict[tuple[str, str], set[str]] = {}
+        for name, sign, value in zip(self.tokens, self.tokens[1:], self.tokens[2:], strict=False):
+            if sign.value in ("==", "!=") and is_boolean_text(word := value.value.strip("\"'")):
+                tests.setdefault((name.value, word.lower()), set()).add(value.kind)
+        return any(len(kinds) > 1 for kinds in tests.values())
+
     def part(self, run: Closure, start: int, field: str | None, target: Closure) -> Closure:
         """Let subclasses observe that `run` reads a field of `target`, in a path that starts at the token `start`.
         `field` is None for an index in brackets."""
@@ -219,9 +229,12 @@ class ExpressionParser:
 
     def binary(self, sign: str, left: Closure, right: Closure, position: int) -> Closure:
         """Return the closure of a binary operator."""
-        is_text = any(
-            each in self.texts if sign == "+" else self.orders_as_text(each) for each in (left, right)
-        )
+        if sign in ("==", "!="):
+            is_text = self.tests_both_booleans
+        else:
+            is_text = any(
+                each in self.texts if sign == "+" else self.orders_as_text(each) for each in (left, right)
+            )
         return closures.binary(sign, left, right, position, is_text=is_text)
 
     # --- tokens

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from node.language.v2.expressions.scope import reject_mistake
+from node.language.v2.expressions.typed_strings import check_timestamp_keys, check_typed_membership
 from node.language.values import Int64, Value
 
 chars_max: Final = 200
@@ -86,6 +87,7 @@ def check_membership(needle: Value, haystack: Value) -> None:
             is_mixed = is_numeric(needle) and not _NUMBERS.isdisjoint(map(type, haystack))
         if is_mixed:
             reject_mistake(COMPARES)
+        check_typed_membership(needle, haystack)
 
 
 def check_distinct(keys: Sequence[Value]) -> None:
@@ -111,6 +113,7 @@ def check_sort_keys(keys: Iterable[Value], message: str) -> None:
     numeric = sum(map(is_numeric, texts))
     if numeric >= 2 and 2 * numeric >= len(texts):
         reject_mistake(message)
+    check_timestamp_keys(texts)
 
 
 def sort_step_message(key: str) -> str:

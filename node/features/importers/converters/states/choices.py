@@ -23,6 +23,7 @@ from node.features.importers.converters.states.fields import (
 )
 from node.features.importers.converters.states.values import StateDataFlow
 from node.language.v2.expressions.numeric_strings import is_numeric
+from node.language.v2.expressions.typed_strings import is_boolean_text
 
 _COMPARISON: Final = re.compile(
     r"(String|Numeric|Timestamp|Boolean(?=Equals))(Equals|LessThan|GreaterThan|LessThanEquals|GreaterThanEquals)(Path)?"
@@ -125,7 +126,8 @@ def _comparison(values: StateDataFlow, name: str, rule: Tree, base: str) -> str:
         raise invalid(where, f"{name} has a value of the wrong type")
     else:
         right = literal(rule[name])
-        never_fails = sign == "==" and kind in ("String", "Boolean") and not is_numeric(rule[name])
+        is_words = kind == "String" and not is_numeric(rule[name]) and not is_boolean_text(rule[name])
+        never_fails = sign == "==" and is_words
         tests = [] if never_fails else [variable.is_a(kind)]
     left = f"string({variable.value})" if kind == "String" and sign != "==" else variable.value
     compared = (
