@@ -20,7 +20,6 @@ _NOT_IN_SEGMENT: Final = re.compile(rf"[^A-Za-z0-9\-._~!$&'()*+,;=:@%]|{_LONE_PE
 _NOT_IN_FIELD: Final = re.compile(rf"[^A-Za-z0-9\-._~!$'()*,:@%/?]|{_LONE_PERCENT.pattern}")
 """Matches characters that are unsafe in a query name or value, including separators and `+` (a space)."""
 _NOT_IN_ENCODED_FIELD: Final = re.compile(rf"[^A-Za-z0-9\-._~!$'()*+,:@%/?]|{_LONE_PERCENT.pattern}")
-_ESCAPE: Final = re.compile("%[0-9A-Fa-f]{2}")
 _VERBATIM_PATH: Final = re.compile(r"[A-Za-z0-9\-._~!$&'()*+,;=:@%/\[\]]*\Z")
 _NOT_IN_PATH: Final = re.compile(r"[^A-Za-z0-9\-._~$&+,;=:@%/]")
 """Matches the characters that the original engine encodes in a path that cannot be sent verbatim."""
@@ -136,14 +135,26 @@ def encode_invalid_chars(text: str) -> str:
 
 
 def encode_path_segment(value: str) -> str:
-    """Encode a value as one path segment, preserving existing escapes."""
-    return _NOT_IN_SEGMENT.sub(_percent_encode, value)
+    """Encode a value as one path segment. If it is already percent-encoded, its escapes are preserved."""
+    return _NOT_IN_SEGMENT.sub(_percent_encode, value if _is_encoded(value) else value.replace("%", "%25"))
 
 
 def encode_query_component(value: str) -> str:
-    """Encode a query name or value. If it has escapes, they are preserved, and so is `+` (a form-encoded space)."""
-    unsafe = _NOT_IN_ENCODED_FIELD if _ESCAPE.search(value) else _NOT_IN_FIELD
-    return unsafe.sub(_percent_encode, value)
+    """Encode a query name or value. If it is already percent-encoded, its escapes and `+` (a space) are preserved."""
+    if _is_encoded(value):
+        return _NOT_IN_ENCODED_FIELD.sub(_percent_encode, value)
+    return _NOT_IN_FIELD.sub(_percent_encode, value.replace("%", "%25"))
+
+
+def _is_encoded(value: str) -> bool:
+    """Return whether a value has escapes, and every `%` is part of an escaped UTF-8 character. `%desc` is text."""
+    if "%" not in value or _LONE_PERCENT.search(value):
+        return False
+    try:
+        unquote(value, errors="strict")
+    except UnicodeDecodeError:
+        return False
+    return True
 
 
 def with_query(url: str, pairs: str) -> str:

@@ -32,12 +32,19 @@ from node.language.steps.base import Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
-from node.language.v2.expressions.templates import DataTemplate, StepData, compile_template, with_fields
+from node.language.v2.expressions.templates import (
+    DataTemplate,
+    KeyFields,
+    StepData,
+    compile_template,
+    with_fields,
+)
 from node.language.v2.facts import validate_facts
 from node.language.v2.ports import named_ports
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
+from node.language.v2.steps.json_templates import compile_json_template
 from node.language.v2.steps.query_templates import compile_query_template
 from node.language.v2.steps.respond import RESPOND
 from node.language.v2.steps.url_templates import compile_url_template
@@ -48,6 +55,12 @@ PROBLEMS_MAX: Final = 100
 HINTS_MAX: Final = 20  # Only this many problems get a spelling suggestion.
 HINT_NAMES_MAX: Final = 1000
 _OPEN: Final = StepShape(open=True)
+_KEY_FIELDS: Final[KeyFields] = {
+    "cache_key": True,
+    "key": True,
+    "args": {"key": True},
+    "headers": {"idempotency-key": True},
+}
 
 
 def load(
@@ -272,7 +285,7 @@ class _Loader:
                 continue  # `validate_step_data` has already reported it.
         if with_code is not None:
             templated = with_code_quoted(with_code, templated)
-        url_templates: dict[str, DataTemplate] = {}
+        own_templates: dict[str, DataTemplate] = {}
         for name, value in list(templated.items()):
             try:
                 compile_template(value)
@@ -281,14 +294,19 @@ class _Loader:
                     own = compile_url_template(value, fields)
                 elif name == "query" and shape is SHAPES["http"]:
                     own = compile_query_template(value, fields)
+                elif name == "body" and type(value) is str and shape in (SHAPES["http"], SHAPES[RESPOND]):
+                    own = compile_json_template(value, fields)
                 if own is not None:
-                    url_templates[name] = own
+                    own_templates[name] = own
                     del templated[name]
             except ExpressionError as error:
                 self.problem(f"{path}.data.{name}", f"template: {error}")
                 del templated[name]
         is_message = shape is SHAPES["log"] or shape is SHAPES["fail"]  # A gap in these harms nothing.
-        template = with_fields(compile_template(templated, is_strict=not is_message), url_templates)
+        keys = {"name": True} if shape in (SHAPES["wait_signal"], SHAPES["approval"]) else _KEY_FIELDS
+        template = with_fields(
+            compile_template(templated, is_strict=not is_message, keys=keys), own_templates
+        )
         if template is not None:
             expressions += template.expressions
         return StepData(fields, template, tuple(expressions))

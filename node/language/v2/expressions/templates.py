@@ -20,6 +20,9 @@ _BRACE_OR_STRING = re.compile(r"[{}]|\"[^\"\\]*(?:\\.[^\"\\]*)*\"?|'[^'\\]*(?:\\
 _EXPECTS_NULL = re.compile(r"\bnull\b|\?\.")
 """Matches an expression whose author has provided for null, as in `x ?? null` or `a?.b`."""
 
+KeyFields = bool | Mapping[str, "KeyFields"]
+"""Selects the strings that identify something: all of them, none, or those in the fields with these lowercase names."""
+
 
 class DataTemplate(NamedTuple):
     """Compiled data that contains templates. `fill` renders it, and `expressions` lists all its expressions."""
@@ -50,13 +53,14 @@ class StepData(dict[str, Any]):
         self.has_links = any(call.name == "link" for expression in expressions for call in expression.calls)
 
 
-def compile_template(data: Any, *, is_strict: bool = False) -> DataTemplate | None:
+def compile_template(data: Any, *, is_strict: bool = False, keys: KeyFields = False) -> DataTemplate | None:
     """Compile the templates in data, or return None if it has none. Raises `ExpressionError` with the position.
 
-    With `is_strict`, an unexpected null within other text is an error instead of an empty string.
+    With `is_strict`, an unexpected null within other text is an error instead of an empty string. In the fields
+    that `keys` selects, every such null is an error.
     """
     expressions: list[CompiledExpression] = []
-    fill = _compile(data, expressions, is_strict)
+    fill = _compile(data, expressions, is_strict, keys)
     return None if fill is None else DataTemplate(fill, tuple(expressions))
 
 
@@ -75,18 +79,23 @@ def with_fields(template: DataTemplate | None, fields: Mapping[str, DataTemplate
 
 
 def _compile(
-    data: Any, expressions: list[CompiledExpression], is_strict: bool
+    data: Any, expressions: list[CompiledExpression], is_strict: bool, keys: KeyFields
 ) -> Callable[[ExpressionScope], Value] | None:
     if type(data) is str:
-        return _compile_text(data, expressions, is_strict) if "{{" in data else None
+        return _compile_text(data, expressions, is_strict, keys) if "{{" in data else None
     if isinstance(data, list):
-        parts = [_compile(item, expressions, is_strict) for item in data]
+        parts = [_compile(item, expressions, is_strict, keys) for item in data]
         if not any(parts):
             return None
         rows = list(zip(data, parts, strict=True))
         return lambda scope: [item if part is None else part(scope) for item, part in rows]
     if isinstance(data, dict):
-        fields = {key: _compile(item, expressions, is_strict) for key, item in data.items()}
+        fields = {
+            key: _compile(
+                item, expressions, is_strict, keys if isinstance(keys, bool) else keys.get(key.lower(), False)
+            )
+            for key, item in data.items()
+        }
         if not any(fields.values()):
             return None
         entries = [(key, data[key], part) for key, part in fields.items()]
@@ -95,7 +104,7 @@ def _compile(
 
 
 def _compile_text(
-    text: str, expressions: list[CompiledExpression], is_strict: bool
+    text: str, expressions: list[CompiledExpression], is_strict: bool, keys: KeyFields
 ) -> Callable[[ExpressionScope], Value] | None:
     pieces = split_template(text)
     expressions += [piece for piece in pieces if isinstance(piece, CompiledExpression)]
@@ -109,14 +118,9 @@ def _compile_text(
         return value
 
     def text_of(piece: CompiledExpression, scope: ExpressionScope) -> str:
-        value = piece.evaluate(scope)
-        if value is None and is_strict and not _EXPECTS_NULL.search(piece.text):
-            shown = piece.text[:200]
-            reject_mistake(
-                f"{{{{ {shown} }}}} is null, which would leave a gap in the text; "
-                f"if it is optional, write {{{{ {shown} ?? '' }}}}"
-            )
-        return to_template_text(value)
+        if is_strict:
+            return strict_text(piece, scope, is_key=keys is True)
+        return to_template_text(piece.evaluate(scope))
 
     def fill(scope: ExpressionScope) -> Value:
         texts = [piece if isinstance(piece, str) else text_of(piece, scope) for piece in pieces]
@@ -128,6 +132,21 @@ def _compile_text(
         return "".join(texts)
 
     return fill if only is None else fill_one
+
+
+def strict_text(piece: CompiledExpression, scope: ExpressionScope, *, is_key: bool = False) -> str:
+    """Return the text of a template within other text. Raises `ExpressionError` for an unexpected null.
+
+    A key never expects null, because everything that lacks the value would share one key.
+    """
+    value = piece.evaluate(scope)
+    if value is None and (is_key or not _EXPECTS_NULL.search(piece.text)):
+        shown = piece.text[:200]
+        reject_mistake(
+            f"{{{{ {shown} }}}} is null, which would leave a gap in the {'key' if is_key else 'text'}; "
+            f"if it is optional, write {{{{ {shown} ?? '' }}}}"
+        )
+    return to_template_text(value)
 
 
 def split_template(text: str) -> list[str | CompiledExpression]:
