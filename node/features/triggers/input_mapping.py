@@ -32,6 +32,10 @@ from node.values.classified_format import DataClasses
 DEFAULT_WEBHOOK_INPUTS: Final = {REQUEST_INPUT: "{{ request }}"}
 """The stored `inputs` of a webhook that has none. They are not an explicit mapping."""
 _READS_DELIVERY: Final = re.compile(r"\bschedule\b(?!\.(?:time|since|name)\b)")
+_READS_REQUEST: Final = re.compile(
+    rb'\b(?:inputs|context)\s*(?:\??\.\s*request\b|\[\s*\\?["\']request|[,)}\]]|"(?!\s*:))'
+)
+"""Matches `inputs.request`, or all of `inputs`, in the JSON of a workflow."""
 _PAYLOAD_FIELDS: Final = ("value", "fields")
 """The fields in which the triggers of message brokers put the content of a message."""
 _FORM_BOOLEANS: Final = dict.fromkeys(("true", "on", "yes", "1"), True) | dict.fromkeys(
@@ -45,6 +49,7 @@ class DeclaredInputs(Struct, frozen=True, array_like=True):
     types: dict[str, str]
     input_classes: DataClasses = ()
     all_classes: DataClasses = ()  # Including those of steps.
+    reads_request: bool = False
 
 
 class MappedInputs(Struct, frozen=True):
@@ -69,6 +74,12 @@ def is_explicit_mapping(inputs: bytes) -> bool:
         "request" in each.names or ("schedule" in each.names and _READS_DELIVERY.search(each.text))
         for each in (template.expressions if template is not None else ())
     )
+
+
+@lru_cache(64)
+def reads_request(payload: bytes) -> bool:
+    """Return whether a stored definition may read `inputs.request`."""
+    return _READS_REQUEST.search(payload) is not None
 
 
 def _takes_request(kind: str) -> bool:
@@ -96,6 +107,8 @@ def complete_inputs(
             carrier, classes = REQUEST_INPUT, declared.all_classes if is_explicit else classes
     if not is_explicit and (unset := {name: kind for name, kind in types.items() if name not in given}):
         if definition.webhook is not None:
+            if not (declared.reads_request or (carrier and REQUEST_INPUT in types)):
+                _require_object(event["body"], unset)
             fields = _request_fields(event, unset, is_signed=definition.webhook.signed is not None)
         elif definition.subscription is None:
             fields = _fields_of(event["data"])
@@ -115,6 +128,16 @@ def complete_inputs(
 
 def _fields_of(value: Value) -> dict[str, Value]:
     return value if isinstance(value, dict) else {}
+
+
+def _require_object(body: Value, unset: Mapping[str, str]) -> None:
+    """Raise `RequestInvalid` for a body whose content would be ignored, because it has no fields."""
+    if not isinstance(body, dict) and body not in (None, "", []):
+        text = (
+            "the body must be a JSON object or a form, whose fields fill the workflow's inputs; to accept other "
+            'bodies, set the webhook\'s `inputs`, such as {"items": "{{ request.body }}"}, or {} to ignore the body'
+        )
+        raise inputs_error([ValidationIssue(f"inputs.{next(iter(unset))}", text)])
 
 
 def _request_fields(request: Any, unset: Mapping[str, str], *, is_signed: bool) -> dict[str, Value]:

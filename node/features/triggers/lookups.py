@@ -11,7 +11,7 @@ from node.cluster.classified_data import classified_data
 from node.coordinator.interface.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_24
 from node.features.triggers.definition import ScheduleDefinition, definition_of
-from node.features.triggers.input_mapping import DeclaredInputs, type_of
+from node.features.triggers.input_mapping import DeclaredInputs, reads_request, type_of
 from node.features.triggers.planner import Timetable
 from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar
 from node.features.triggers.recurrence.clock_changes import TZDATA_VERSION
@@ -81,6 +81,7 @@ def declared_inputs(state: State, tenant: str, definition: bytes) -> DeclaredInp
         {name: type_of(spec) for each in stored for name, spec in declared_inputs_of(each.payload).items()},
         merge_classes(*[classes for each in found if each for classes in each.inputs.values()]),
         classes_in(*found),
+        any(reads_request(each.payload) for each in stored),
     )
 
 

@@ -62,6 +62,17 @@ def test_the_body_fills_the_inputs_that_the_workflow_declares_now(tenant: Tenant
     assert deliver(tenant, url, {}) == ["inputs.id"]
 
 
+def test_a_body_without_fields_is_rejected_unless_the_workflow_reads_the_request(tenant: Tenant) -> None:
+    def statuses(expression: str, inputs: Any = INPUTS) -> list[int]:
+        workflow = flow(step("read", "expression", expression=expression), inputs=inputs)
+        tenant.request("POST", "/v1/workflows", {"id": "order", "workflow": workflow})
+        url = webhook(tenant)
+        return [send(url, body, JSON).status for body in (b'[{"total": 150}]', b"150", b"[]", b"")]
+
+    assert statuses("inputs.total") == [422, 422, 202, 202]
+    assert statuses("[inputs.total, inputs.request.body]") == statuses("1", {}) == [202] * 4
+
+
 def test_the_text_of_a_form_or_query_gets_the_declared_type(tenant: Tenant) -> None:
     register(tenant, zip={"type": "string"}, sizes={"type": "array"})
     url = webhook(tenant, methods=["GET", "POST"])
