@@ -27,10 +27,12 @@ from node.language.v2.lint.fields import check_ineffective_fields, check_misplac
 from node.language.v2.lint.lifecycle_checks import check_restarts
 from node.language.v2.lint.loops import check_null_cursors
 from node.language.v2.lint.names import check_hyphenated_names, check_missing_input, check_misspelled_inputs
+from node.language.v2.lint.placeholders import check_placeholders
 from node.language.v2.lint.ports import check_edge_ports, check_lost_error_ports, check_port_names
 from node.language.v2.lint.results import check_ignored_data, check_whole_results
 from node.language.v2.lint.signed_links import check_signed_links
 from node.language.v2.lint.type_checks import strings_used_as_numbers
+from node.language.v2.lint.unused_results import check_dropped_inputs, check_unread_validations
 
 mistakes_max: Final = 100
 
@@ -51,7 +53,10 @@ _VERSION_2_CHECKS: Final = (
     check_time_zones,
     check_format_steps,
     check_signed_links,
+    check_placeholders,
     check_merges,
+    check_dropped_inputs,
+    check_unread_validations,
     check_bypassed_decisions,
     check_unused_approvals,
     check_whole_results,

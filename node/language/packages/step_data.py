@@ -8,7 +8,7 @@ replaced.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from node.language.definition import ValidationIssue
@@ -88,12 +88,19 @@ def schema_with_code(step_type: StepType, written_as: str) -> Schema | None:
 
 def with_code_quoted(schema: Schema, value: Any) -> Any:
     """Escape the braces in `Code` fields, so that template rendering leaves them unchanged."""
+    return with_code_replaced(schema, value, lambda code: code.replace("{{", '{{ "{{" }}'))
+
+
+def with_code_replaced(schema: Schema, value: Any, replace: Callable[[str], str]) -> Any:
+    """Return the value with `replace` applied to the strings in its `Code` fields."""
     if type(value) is str:
-        return value.replace("{{", '{{ "{{" }}') if schema.get("x-code") else value
+        return replace(value) if schema.get("x-code") else value
     if isinstance(value, list):
-        return [with_code_quoted(_subschema(schema, None), item) for item in value]
+        return [with_code_replaced(_subschema(schema, None), item, replace) for item in value]
     if isinstance(value, dict):
-        return {name: with_code_quoted(_subschema(schema, name), item) for name, item in value.items()}
+        return {
+            name: with_code_replaced(_subschema(schema, name), item, replace) for name, item in value.items()
+        }
     return value
 
 

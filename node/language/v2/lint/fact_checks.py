@@ -14,7 +14,7 @@ from node.language.v2.facts import KEY, facts_in, looks_like_facts
 
 def check_ignored_facts(plan: Plan) -> Iterable[ValidationIssue]:
     """Report facts that are not expressions, or that read a step whose result they cannot see."""
-    given = _given_facts(plan)
+    given = given_facts(plan)
     if given and not looks_like_facts(given):
         text = 'must be expressions of inputs, node.ID and output, such as {"amount": "inputs.amount"}'
         yield ValidationIssue(KEY, text)
@@ -28,7 +28,7 @@ def check_ignored_facts(plan: Plan) -> Iterable[ValidationIssue]:
 
 def check_classified_facts(plan: Plan) -> Iterable[ValidationIssue]:
     """Warn about facts that are omitted because they read classified data."""
-    if plan.classification is None or not plan.steps or not (given := _given_facts(plan)):
+    if plan.classification is None or not plan.steps or not (given := given_facts(plan)):
         return
     for name, classes in classified_facts(plan, ClassPropagator(plan, [plan.classification]), given).items():
         text = (
@@ -39,7 +39,7 @@ def check_classified_facts(plan: Plan) -> Iterable[ValidationIssue]:
         yield ValidationIssue(f"{KEY}.{name}", text)
 
 
-def _given_facts(plan: Plan) -> object:
+def given_facts(plan: Plan) -> object:
     canonical = plan.definition.canonical
     return json.loads(canonical, parse_int=float).get(KEY) if b'"facts"' in canonical else None
 

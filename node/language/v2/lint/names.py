@@ -23,7 +23,7 @@ _NAMES: Final = frozenset(
 )
 
 
-def _input_names(step: StepPlan) -> list[str]:
+def input_names(step: StepPlan) -> list[str]:
     """Return the names through which a step's expressions read its first input: `input`, or its fields."""
     data = step.step.data
     found: set[str] = set()
@@ -45,7 +45,7 @@ def check_missing_input(plan: Plan) -> Iterable[ValidationIssue]:
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         if step.sources or step.type in PER_ELEMENT_TYPES or step.type == "while_loop":
             continue
-        names = _input_names(step)
+        names = input_names(step)
         why, path = f"null here, because no edge leads to {step.id!r}", f"nodes[{step.step.index}].data"
         if "input" in names or "item" in names:
             yield ValidationIssue(path, f"input is {why}; add an edge, or read inputs.NAME or node.ID")

@@ -53,7 +53,7 @@ def test_large_values_are_previewed_and_oversized_ones_still_work_in_a_test_run(
 
 def test_a_slow_expression_blocks_neither_the_node_nor_the_next_expression(bench: EditorClient) -> None:
     slow = ("schema_validator", {"schema": {"pattern": "^(a+)+$"}})
-    flow = build_workflow({"a": '"a".repeat(60) + "!"', "slow": slow, "b": "1"}, "a>slow>b")
+    flow = build_workflow({"a": '"a".repeat(60) + "!"', "slow": slow, "b": "valid"}, "a>slow>b")
     for text in ("range(1000).map(x => sum(range(1000000)))", "range(900).map(x => 'x'.repeat(4000000) + x)"):
         assert bench.evaluate(flow, "a", text)["error"]["message"] == transcribed()
     assert bench.look(flow, "b")["names"]["node"]["a"].endswith("!")
