@@ -22,7 +22,7 @@ from node.language.v2.expressions.grammar import CompiledExpression, fields_read
 from node.language.v2.expressions.templates import StepData, compile_template
 from node.language.v2.plan import ITEM
 from node.language.v2.shapes import has_template
-from node.language.v2.step_types import MESSAGE_TYPES
+from node.language.v2.step_types import MESSAGE_TYPES, OWN_ITEM_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.v2.steps.tags import SET_TAGS
 
@@ -80,9 +80,6 @@ _DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {
     RESTART,
 }
 _INPUT_OVERRIDE_FIELDS: Final = {"for_each": "items", "sub_workflow": "inputs"}
-_WITH_OWN_ITEM: Final = frozenset(
-    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
-)
 _NAME_FIELD: Final = {
     "cache": "cache_key",
     "rate_limiter": "key",
@@ -207,7 +204,7 @@ class ReadAnalyzer:
     def expression_reads(self, step: StepPlan, expressions: Iterable[CompiledExpression]) -> ReadSet:
         """Return what the given expressions of a version 2 step read."""
         in_body = step.index in self._in_body
-        has_own_item = step.type in _WITH_OWN_ITEM and getattr(step.step.data, "template", None) is None
+        has_own_item = step.type in OWN_ITEM_TYPES and getattr(step.step.data, "template", None) is None
         of_loop = {"loop"} if has_own_item else {"loop", "item"}
         found: list[ReadSet] = []
         sees_edge = False

@@ -353,6 +353,13 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
 MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
 """Step types whose templates build a text for people to read."""
 
+PER_ELEMENT_TYPES: Final = frozenset(
+    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map"}
+)
+"""Step types whose expressions apply to each element of their input."""
+OWN_ITEM_TYPES: Final = PER_ELEMENT_TYPES | {"while_loop"}
+"""Step types whose `input` and `item` are not always the result of the previous step."""
+
 OVERRIDABLE_TYPES: Final = frozenset(
     {analytics.ANALYTICS, respond.RESPOND, lifecycle.RACE, lifecycle.RESTART, tags.SET_TAGS, code.CODE}
 )

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from node.coordinator.compiler import language_compiler
+from node.coordinator.payload_validation import check_payload
 from node.errors import RequestInvalid
 from node.language import codec
 from node.language.input_names import misspelled_inputs
@@ -49,6 +50,12 @@ def test_an_inflection_is_a_typo_only_for_a_caller(pair):
     assert misspelled_inputs([declared], [given])
     assert misspelled_inputs([declared], [given], endings=INFLECTIONS) == []
     assert likely_spelling(given, [declared], 4) is None
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("users", False), ("usre", True)])
+def test_an_expression_may_read_the_plural_of_a_declared_input(name, is_refused):
+    definition = workflow([step("read", "expression", expression=f"inputs.{name} ?? []")])
+    assert bool(check_payload(json.dumps(definition | {"inputs": {"user": {}}})).problems) == is_refused
 
 
 def test_only_an_undeclared_name_beside_an_omitted_one_counts():

@@ -16,8 +16,8 @@ from node.language.v2.expressions.grammar import ExpressionParser
 from node.language.v2.expressions.scope import Closure
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.expressions.tokens import ExpressionToken
-from node.language.v2.lint.names import PER_ELEMENT_TYPES
 from node.language.v2.lint.type_checks import parsed_chars_max
+from node.language.v2.step_types import OWN_ITEM_TYPES
 from node.language.v2.steps.control import RESPONSE_FIELDS
 
 _Fields: TypeAlias = "Mapping[str, _Fields] | None"
@@ -66,7 +66,7 @@ def check_fallbacks(plan: Plan) -> Iterator[ValidationIssue]:
         ):
             continue
         given = None
-        if step.type not in (*PER_ELEMENT_TYPES, "while_loop") and not plan.is_compensation_entry(step):
+        if step.type not in OWN_ITEM_TYPES and not plan.is_compensation_entry(step):
             sources = [_FAILURE if port == "error" else results.get(source) for source, port in step.sources]
             budget -= sum(len(each or ()) for each in sources)
             given = _union(sources) if budget >= 0 else None

@@ -9,12 +9,10 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.input_names import misspelled_inputs
 from node.language.plan import Plan, StepPlan
+from node.language.spelling import INFLECTIONS
 from node.language.v2.expressions.templates import StepData
+from node.language.v2.step_types import OWN_ITEM_TYPES
 
-PER_ELEMENT_TYPES: Final = frozenset(
-    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map"}
-)
-"""Step types whose expressions apply to each element of their input."""
 hints_max: Final = 100
 """The maximum number of spelling suggestions to compute, because they are slow."""
 _INPUT_READ: Final = re.compile(r"(?<![\w.\"'])inputs\s*\??\.\s*([A-Za-z_$][A-Za-z0-9_$]*)")
@@ -43,7 +41,7 @@ def input_names(step: StepPlan) -> list[str]:
 def check_missing_input(plan: Plan) -> Iterable[ValidationIssue]:
     """Report expressions that read the input of a step that has no incoming edge."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
-        if step.sources or step.type in PER_ELEMENT_TYPES or step.type == "while_loop":
+        if step.sources or step.type in OWN_ITEM_TYPES:
             continue
         names = input_names(step)
         why, path = f"null here, because no edge leads to {step.id!r}", f"nodes[{step.step.index}].data"
@@ -65,7 +63,9 @@ def check_misspelled_inputs(plan: Plan) -> Iterable[ValidationIssue]:
         texts = [known.text for known in data.expressions if "inputs" in known.names]
         for name in sorted({name for text in texts for name in _INPUT_READ.findall(text)} - declared.keys()):
             hints += 1
-            for similar in misspelled_inputs(declared, [name])[:1] if hints <= hints_max else ():
+            for similar in (
+                misspelled_inputs(declared, [name], endings=INFLECTIONS)[:1] if hints <= hints_max else ()
+            ):
                 text = f"inputs.{name} is not declared; did you mean {similar.path}? If not, declare it in `inputs`"
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
 

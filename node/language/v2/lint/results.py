@@ -9,7 +9,7 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions.grammar import compile_expression
-from node.language.v2.lint.names import PER_ELEMENT_TYPES
+from node.language.v2.step_types import OWN_ITEM_TYPES
 
 _CONTENT_FIELDS: Final = {
     "condition": "value", "switch": "value", "filter": "filtered", "map": "results", "sort": "sorted",
@@ -50,11 +50,7 @@ def check_whole_results(plan: Plan) -> Iterator[ValidationIssue]:
 def _source_of(plan: Plan, steps: Mapping[str, StepPlan], step: StepPlan, name: str) -> StepPlan | None:
     if name != "input":
         return steps.get(name.removeprefix("node."))
-    if (
-        len(step.sources) != 1
-        or step.type in (*PER_ELEMENT_TYPES, "while_loop")
-        or plan.is_compensation_entry(step)
-    ):
+    if len(step.sources) != 1 or step.type in OWN_ITEM_TYPES or plan.is_compensation_entry(step):
         return None
     source, port = step.sources[0]
     return None if port == "error" else steps.get(source)

@@ -22,6 +22,7 @@ from node.language.v2.expressions.numeric_strings import (
 from node.language.v2.expressions.scope import Closure
 from node.language.v2.expressions.templates import StepData, split_template
 from node.language.v2.expressions.tokens import ExpressionToken
+from node.language.v2.step_types import OWN_ITEM_TYPES
 
 parsed_chars_max: Final = 200_000
 """Expressions beyond this total length are not checked, which bounds the time for a very large workflow."""
@@ -30,10 +31,6 @@ _NUMBER_FUNCTIONS: Final = frozenset(
     {"number", "sum", "avg", "abs", "floor", "ceil", "round", "sqrt", "pow", "length", "size", "indexOf"}
 )
 _ARITHMETIC: Final = frozenset({"-", "*", "/", "%", "**"})
-_ELEMENT_STEPS: Final = frozenset(
-    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
-)
-"""Step types whose `input` is not always the result of the previous step."""
 
 
 class _Type(NamedTuple):
@@ -71,7 +68,7 @@ class _Checker:
         """Return the errors of one step."""
         data = step.step.data
         names = {"inputs": self._inputs}
-        if step.type not in _ELEMENT_STEPS:
+        if step.type not in OWN_ITEM_TYPES:
             names["input"] = self._input_type(step.sources)
             if self._plan.is_compensation_entry(step):
                 given, result = self._input_type(step.sources[:-1]), self._input_type(step.sources[-1:])

@@ -11,9 +11,9 @@ from node.language.plan import Plan, StepPlan
 from node.language.v2.expressions.grammar import CompiledExpression, fields_read_in
 from node.language.v2.facts import facts_in
 from node.language.v2.lint.fact_checks import given_facts
-from node.language.v2.lint.names import PER_ELEMENT_TYPES, input_names
+from node.language.v2.lint.names import input_names
 from node.language.v2.plan import ERROR_PORT
-from node.language.v2.step_types import shape_of
+from node.language.v2.step_types import PER_ELEMENT_TYPES, shape_of
 
 examined_max: Final = 100
 """The number of edges to examine, which bounds the time."""
