@@ -36,6 +36,11 @@ _READS_REQUEST: Final = re.compile(
     rb'\b(?:inputs|context)\s*(?:\??\.\s*request\b|\[\s*\\?["\']request|[,)}\]]|"(?!\s*:))'
 )
 """Matches `inputs.request`, or all of `inputs`, in the JSON of a workflow."""
+_DELIVERY_PATH: Final = re.compile(
+    r"(?:request\.(?:method|headers|query|body)|schedule\.(?:name|time|since|event))"
+    r"""(?:(?:\??\.|\[)[\w?.\[\]'"-]{1,200})?"""
+)
+"""Names the fields, because other strings such as `request.created` and `schedule.csv` are ordinary text."""
 _PAYLOAD_FIELDS: Final = ("value", "fields")
 """The fields in which the triggers of message brokers put the content of a message."""
 _FORM_BOOLEANS: Final = dict.fromkeys(("true", "on", "yes", "1"), True) | dict.fromkeys(
@@ -187,13 +192,31 @@ def inputs_error(problems: Iterable[ValidationIssue]) -> RequestInvalid:
     return RequestInvalid(listed[0].message, code="inputs_invalid", status=422, problems=listed)
 
 
+def _paths_without_braces(value: Value) -> Iterator[str]:
+    """Yield the nested strings that are only a path into the delivery, such as `request.body.id`."""
+    pending = [value]
+    while pending:
+        match item := pending.pop():
+            case str() if _DELIVERY_PATH.fullmatch(item):
+                yield item
+            case dict():
+                pending += item.values()
+            case list():
+                pending += item
+
+
 def find_mapping_problems(
     definition: ScheduleDefinition, inputs: bytes, specs: Mapping[str, InputSpec]
 ) -> Iterator[ValidationIssue]:
-    """Yield the reasons why a trigger with these encoded `inputs` could never start a workflow with `specs`."""
+    """Yield the reasons why a trigger with these encoded `inputs` cannot start a workflow with `specs` correctly."""
+    mapping = codec.decode(inputs) if inputs else {}
+    for name, value in mapping.items():
+        if (text := next(_paths_without_braces(value), None)) is not None:
+            message = f'would be the fixed text {text!r}; to read the value, add braces: "{{{{ {text} }}}}"'
+            yield ValidationIssue(f"inputs.{name}", f"input {name!r} {message}")
+            return
     if (signal := definition.body.signal) is not None and not signal.start:
         return
-    mapping = codec.decode(inputs) if inputs else {}
     fills = definition.rule is None and not is_explicit_mapping(inputs)
     if definition.webhook is not None:
         if mapping == DEFAULT_WEBHOOK_INPUTS:

@@ -55,6 +55,10 @@ PROBLEMS_MAX: Final = 100
 HINTS_MAX: Final = 20  # Only this many problems get a spelling suggestion.
 HINT_NAMES_MAX: Final = 1000
 _OPEN: Final = StepShape(open=True)
+_TYPES_HINT: Final = (
+    "; common types are http, condition, switch, for_each, set, expression, delay and approval. "
+    'For all types, see "Built-in step types" in the manual, or GET /v1/step-types'
+)
 _KEY_FIELDS: Final[KeyFields] = {
     "cache_key": True,
     "key": True,
@@ -201,8 +205,7 @@ class _Loader:
                 hint = (
                     hint or self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
                 )
-                hint = hint or "; GET /v1/step-types lists the types"
-                self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint}")
+                self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint or _TYPES_HINT}")
             return None
         is_users = type_name in OVERRIDABLE_TYPES and type_name in self.custom_types
         if type_name == CODE and function_type_name(data) in self.custom_types:
@@ -362,7 +365,9 @@ class _Loader:
         for end in ("source", "target"):
             value = item.get(end)
             if type(value) is not str or value not in steps:
-                if type(value) is not str:
+                if end not in item:
+                    self.problem(f"{path}.{end}", 'is missing; write an edge as {"source": ID, "target": ID}')
+                elif type(value) is not str:
                     self.problem(f"{path}.{end}", "must be the id of a step")
                 else:
                     self.problem(
@@ -372,6 +377,7 @@ class _Loader:
             ends.append(value)
         handle = item.get("sourceHandle") if item.get("sourceHandle") is not None else item.get("condition")
         if handle is not None and type(handle) is not str:
-            self.problem(f"{path}.sourceHandle", "must be a string or null")
+            hint = f'; add quotes: "{str(handle).lower()}"' if type(handle) is bool else ""
+            self.problem(f"{path}.sourceHandle", f"must be a string or null{hint}")
             return None
         return FlowEdge(ends[0], ends[1], handle or None)

@@ -144,6 +144,16 @@ def test_a_webhook_that_can_never_start_its_workflow_is_refused(
     assert tenant.request("GET", "/v1/webhooks")["items"] == []
 
 
+def test_a_path_without_braces_is_refused(tenant: Tenant) -> None:
+    register(tenant)
+    for value in ("request.body.id", "request.headers['x-id']", {"at": ["schedule.time"]}):
+        with pytest.raises(HTTPError) as refusal:
+            webhook(tenant, inputs={"origin": value})
+        assert [each["path"] for each in json.load(refusal.value)["problems"]] == ["inputs.origin"]
+    texts = ["request.created", "schedule.csv", "request.body is empty"]
+    assert deliver(tenant, webhook(tenant, inputs={"origin": texts}), {})["origin"] == texts
+
+
 def test_apply_refuses_a_workflow_that_its_webhook_could_no_longer_start(
     tenant: Tenant, tmp_path: Path
 ) -> None:

@@ -23,7 +23,13 @@ from urllib.parse import quote, unquote
 from node.language.steps.json_text import decode_whole
 from node.language.v2.expressions import bytes_functions, dates, operators
 from node.language.v2.expressions.date_patterns import pattern_problem
-from node.language.v2.expressions.numeric_strings import CHECKED_FUNCTIONS, ORDERING_FUNCTIONS, check_distinct
+from node.language.v2.expressions.numeric_strings import (
+    CHECKED_FUNCTIONS,
+    ORDERING_FUNCTIONS,
+    SET_COLUMN_TYPE,
+    check_distinct,
+    is_formatted_number,
+)
 from node.language.v2.expressions.operators import kind_name, number
 from node.language.v2.expressions.scope import (
     LIST_LENGTH_MAX,
@@ -319,7 +325,8 @@ def _to_number(value: Value) -> Value:
 
 
 def _no_number(text: str) -> float:
-    raise ExpressionError(f"{text[:40]!r} is not a number")
+    hint = f"; {SET_COLUMN_TYPE}" if is_formatted_number(text) else ""
+    raise ExpressionError(f"{text[:40]!r} is not a number{hint}")
 
 
 def _to_json(value: Value) -> str:

@@ -18,6 +18,10 @@ chars_max: Final = 200
 """A longer string is never numeric."""
 
 CONVERT: Final = "convert the string with number(…)"
+SET_COLUMN_TYPE: Final = (
+    "number(…) cannot read a decimal comma, digit groups or a unit, but a parse step can: "
+    'for a column of a table, set "types": {"COLUMN": "number"} there'
+)
 _HOW_TO_ADD: Final = (
     "to add, convert each string with number(…); to join, write string(a) + b, join([a, b]) or {{ a }}{{ b }}"
 )
@@ -45,6 +49,7 @@ _NUMERIC: Final = re.compile(
     re.VERBOSE,
 )
 _QUOTED_NUMBER: Final = re.compile(r"[$€£¥₹]?(?:[1-9][0-9]*(?:,[0-9]+)*(?:\.[0-9]+)?|0[.,][0-9]+)")
+_FORMATTING: Final = re.compile(r"[,'$€£¥₹%]|[0-9]\s[0-9]")
 _FIRST_CHARACTERS: Final = frozenset("0123456789 \t\n+-.$€£¥₹")  # This test is much faster than the pattern.
 _NUMBERS: Final = frozenset({float, int, Int64})
 
@@ -57,6 +62,11 @@ def is_numeric(value: Value) -> bool:
         and len(value) <= chars_max
         and _NUMERIC.match(value) is not None
     )
+
+
+def is_formatted_number(value: Value) -> bool:
+    """Return whether the value is a numeric string that `number()` cannot convert, such as `1.234,50 €`."""
+    return is_numeric(value) and _FORMATTING.search(value) is not None
 
 
 def is_text_literal(literal: str) -> bool:

@@ -13,7 +13,12 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
-from node.language.v2.expressions.numeric_strings import CONVERT, is_numeric
+from node.language.v2.expressions.numeric_strings import (
+    CONVERT,
+    SET_COLUMN_TYPE,
+    is_formatted_number,
+    is_numeric,
+)
 from node.language.v2.expressions.scope import (
     LIST_LENGTH_MAX,
     TEXT_LENGTH_MAX,
@@ -180,7 +185,9 @@ def number(value: Value, what: str) -> float:
 
 
 def conversion_hint(*values: Value) -> str:
-    """Return the end of an error message that suggests `number()` if one of the values is a numeric string."""
+    """Return the end of an error message that suggests a conversion if one of the values is a numeric string."""
+    if any(map(is_formatted_number, values)):
+        return f"; {SET_COLUMN_TYPE}"
     return f"; {CONVERT}" if any(map(is_numeric, values)) else ""
 
 
