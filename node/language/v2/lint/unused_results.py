@@ -20,8 +20,9 @@ examined_max: Final = 100
 
 _TAKES_FIRST_INPUT: Final = PER_ELEMENT_TYPES | {
     "slice", "chunk", "reverse", "zip", "sample", "compact", "transpose", "parse", "format", "extract", "split",
-    "schema_validator", "accumulator", "while_loop", "visualization", "renderer",
+    "schema_validator", "accumulator", "while_loop", "visualization",
 }  # fmt: skip
+"""`renderer` is not listed, because the optimizer adds one to wait for parallel branches."""
 _INPUT_IS_DEFAULT_OF: Final = {"for_each": "items", "sub_workflow": "inputs"}
 _HAS_OTHER_PURPOSE: Final = frozenset(
     {"log", "fail", "respond", "restart", "variable", "accumulator", "counter", "context_variable", "context_constant",
