@@ -121,7 +121,7 @@ class NodeRedNodeBuilder:
         if len(wires) == 1:
             return wires[0]
         both = " + ".join(each.expression for each in wires) or "[]"
-        data = {"expression": f"({both}).sort(m => m.order).sort(m => m.at)"}
+        data = {"expression": f"({both}).sort(m => string(m.order)).sort(m => m.at)"}
         id = self.step(role, "expression", data, *(each.step for each in wires))
         secrets = frozenset(name for each in wires for name in each.secrets)
         return WireMessages(f"node.{id}", id, any(each.is_timed for each in wires), secrets)
