@@ -151,6 +151,17 @@ MISTAKES = {
         flow([A], language=1, policy={"concurrency": {"max": 1}}),
     ),
 }
+MISTAKES |= {
+    text: (
+        "nodes[0].data.body.amount",
+        flow([step("p", "http", **PAY["data"], body={"amount": text})], inputs={"amount": {}}),
+    )
+    for text in ("inputs.amount", "={{ inputs.amount }}", "${{ inputs.amount }}")
+}
+MISTAKES["parameter in a URL"] = (
+    "nodes[0].data.url",
+    flow([step("get", "http", url="https://shop.example/{id}")], inputs={"id": {}}),
+)
 WITHOUT_LANGUAGE = {
     "inputs": (
         "nodes[1].data.condition",
@@ -216,6 +227,7 @@ def test_a_workflow_that_version_1_would_misread_must_declare_its_language(case)
 
 
 RIGHT = {
+    "price in dollars": flow([step("l", "log", message="${{ inputs.amount }} for node.js")]),
     "always": flow([BOSS, PAY], "boss:always pay"),
     "signal without timeout": flow([step("paid", "wait_signal", name="paid"), A], "paid a"),
     "error port and unnamed port": flow([GET, A, B], "get a", "get:error b"),

@@ -15,14 +15,39 @@ from node.language.v2.step_types import shape_of
 _SINGLE_BRACES: Final = re.compile(
     r"""(?:\$|(?<!\{))\{\s*((inputs|node|secrets|input|item)\.([\w-]{1,200})[\w.\[\]?-]{0,200})\s*\}"""
 )
+_BARE_PATH: Final = re.compile(r"(inputs|node)\.(\w{1,200})[\w.\[\]]{0,200}")
+_STARTS_WITH_DOLLAR: Final = re.compile(r"\$\{\{[^{}]*\}\}\Z|(?:Bearer|Basic|Token) \$\{\{")
+_URL_PARAMETER: Final = re.compile(r"(?<=[/=])\{(\w+)\}")
 
 
 def check_placeholders(plan: Plan) -> Iterator[ValidationIssue]:
     """Report `{inputs.id}` and `${inputs.id}`, and `${{ … }}` where the `$` cannot be a currency sign."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         for path, text in _strings(f"nodes[{step.step.index}].data", _template_fields(plan, step)):
-            if problem := next(_problems(text, plan.places, is_url=path.endswith(".url")), None):
+            is_url = path.endswith(".url")
+            problem = _whole_value_problem(plan, step, text, is_url=is_url)
+            if "{" in text and not problem:
+                problem = next(_problems(text, plan.places, is_url=is_url), "")
+            if problem:
                 yield ValidationIssue(path, problem)
+
+
+def _whole_value_problem(plan: Plan, step: StepPlan, text: str, *, is_url: bool) -> str:
+    """Describe a path without braces, a stray sign before a template, or `{id}` in a URL. Return "" for none."""
+    inputs = plan.definition.inputs
+    if (found := _BARE_PATH.fullmatch(text)) and found[2] in (
+        inputs if found[1] == "inputs" else plan.places
+    ):
+        return f'would be the text {text!r}; write {{{{ {text} }}}} for its value, or {{{{ "{text}" }}}} for the text'
+    if text.startswith("={{") or (step.type == "http" and _STARTS_WITH_DOLLAR.match(text)):
+        sign = "=" if text[0] == "=" else "$"
+        return (
+            f'the {sign} before {{{{ would become part of the value; remove it, or write {{{{ "{sign}" }}}}'
+        )
+    for name in _URL_PARAMETER.findall(text) if is_url else ():
+        if name in inputs:
+            return f"{{{name}}} is not a template, and would stay as it is; write {{{{ inputs.{name} }}}}"
+    return ""
 
 
 def _template_fields(plan: Plan, step: StepPlan) -> dict[str, Any]:
@@ -41,7 +66,7 @@ def _template_fields(plan: Plan, step: StepPlan) -> dict[str, Any]:
 
 
 def _strings(path: str, value: Any) -> Iterator[tuple[str, str]]:
-    if type(value) is str and "{" in value:
+    if type(value) is str:
         yield path, value
     elif isinstance(value, list):
         for index, item in enumerate(value):
