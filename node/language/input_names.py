@@ -5,6 +5,7 @@ The replicated state machine applies this rule to sub-workflows, so a change of 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from itertools import islice, product
 from typing import Final
@@ -21,11 +22,11 @@ _TYPO_CHARS_MIN: Final = 4
 
 
 def misspelled_inputs(
-    declared: Collection[str], given: Collection[str], *, endings: str = ""
+    declared: Collection[str], given: Collection[str], *, ending: re.Pattern[str] | None = None
 ) -> list[ValidationIssue]:
     """Return a problem for each omitted input that an undeclared one resembles. Its path names the declared input.
 
-    A last letter among `endings` makes another name, instead of a typo.
+    The last letter of a name that `ending` matches makes another name, instead of a typo.
     """
     undeclared = [name for name in given if name not in declared and name != REQUEST_INPUT]
     if not undeclared or not (omitted := _by_letters([name for name in declared if name not in given])):
@@ -33,7 +34,7 @@ def misspelled_inputs(
     extra = _by_letters(undeclared)
     found = {name: extra[letters] for letters, name in omitted.items() if letters in extra}
     for name, other in islice(product(omitted.values(), extra.values()), _PAIRS_MAX):
-        if name not in found and is_typo(spell(name), spell(other), _TYPO_CHARS_MIN, endings):
+        if name not in found and is_typo(spell(name), spell(other), _TYPO_CHARS_MIN, ending):
             found[name] = other
     return [
         ValidationIssue(f"inputs.{name}", f"input {other!r} is not declared; did you mean {name!r}?")

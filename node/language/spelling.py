@@ -11,8 +11,9 @@ from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-INFLECTIONS: Final = "sd"
-"""The last letters that usually make another word, as in `users` and `updated`."""
+INFLECTION: Final = re.compile(r"(?:[^s]s|ed)\Z")
+"""Matches a name whose last letter usually makes another word, as in `users` and `updated`."""
+ANY_ENDING: Final = re.compile(r"\Z")
 NAMES_MAX: Final = 1000
 """The most names that are searched for a misspelled one."""
 NAME_CHARS_MAX: Final = 100
@@ -45,17 +46,17 @@ def likely_spelling(name: str, names: Iterable[str], chars_min: int) -> str | No
     for each in islice(names, NAMES_MAX):
         if each != name and len(each) <= NAME_CHARS_MAX:
             meant = spell(each)
-            if meant.letters == written.letters or is_typo(meant, written, chars_min, INFLECTIONS):
+            if meant.letters == written.letters or is_typo(meant, written, chars_min, INFLECTION):
                 return each
     return None
 
 
-def is_typo(first: Spelling, second: Spelling, chars_min: int, endings: str) -> bool:
+def is_typo(first: Spelling, second: Spelling, chars_min: int, ending: re.Pattern[str] | None) -> bool:
     """Return whether two names differ by one slip: a missing, extra or wrong letter, or two swapped letters.
 
     Differences that usually separate two real names do not count: digits (`address2`), one-letter words (`pos_x`), the
-    first letter (`page`, `height`), a wrong letter that is an unlikely slip (`user_ip`, `event_data`), and a last
-    letter among `endings`. In names below `chars_min` characters, only a doubled letter counts.
+    first letter (`page`, `height`), a wrong letter that is an unlikely slip (`user_ip`, `event_data`), and the last
+    letter of a name that `ending` matches. In names below `chars_min` characters, only `rr` for `r` counts.
     """
     if not -2 < len(first.letters) - len(second.letters) < 2:
         return False
@@ -63,9 +64,9 @@ def is_typo(first: Spelling, second: Spelling, chars_min: int, endings: str) -> 
     at = next((at for at, letter in enumerate(short) if letter != long[at]), len(short))
     if at == len(long) or not long[at].isalpha() or word_lengths[at] == 1:
         return False
-    if len(short) < len(long) and short[at:] == long[at + 1 :] and long[at - 1 : at] == long[at]:
-        return True
-    if len(long) < chars_min or (at == len(long) - 1 and long[at] in endings and short[at:] in endings):
+    if len(long) < chars_min:
+        return long == short * 2
+    if at == len(long) - 1 and ending and ending.search(long) and (at == len(short) or ending.search(short)):
         return False
     if len(short) < len(long):
         return short[at:] == long[at + 1 :] and (at > 0 or len(long) > chars_min)

@@ -11,7 +11,7 @@ from node.coordinator.payload_validation import check_payload
 from node.errors import RequestInvalid
 from node.language import codec
 from node.language.input_names import misspelled_inputs
-from node.language.spelling import INFLECTIONS, likely_spelling
+from node.language.spelling import INFLECTION, likely_spelling
 from node.values.input_binding import bind_opaque_inputs
 from node.values.references import PayloadReference, object_of
 from tests.support.rigs.saga_rig import SagaDriver, step, workflow
@@ -24,7 +24,7 @@ customerId:custmerId created_at:create_at größe:Größe
 OTHER_NAMES = """
 user_ip:user_id address1:address2 address:address2 start_date:end_date min:max x:y id:uid age:page weight:height
 state:stage content:context event_date:event_data pos_x:pos_z point:point_x last_name:list_name created_at:created_by
-sender:gender requests:request to:top id:_id type:@type lat:alt
+sender:gender requests:request to:top id:_id type:@type lat:alt id:iid
 """
 DELETE = workflow([step("act", "expression", expression="inputs.dry_run ?? false")]) | {
     "inputs": {"dry_run": {"type": "boolean"}}
@@ -48,7 +48,7 @@ def test_a_different_name_is_no_typo(pair):
 def test_an_inflection_is_a_typo_only_for_a_caller(pair):
     declared, given = pair.split(":")
     assert misspelled_inputs([declared], [given])
-    assert misspelled_inputs([declared], [given], endings=INFLECTIONS) == []
+    assert misspelled_inputs([declared], [given], ending=INFLECTION) == []
     assert likely_spelling(given, [declared], 4) is None
 
 
@@ -56,6 +56,11 @@ def test_an_inflection_is_a_typo_only_for_a_caller(pair):
 def test_an_expression_may_read_the_plural_of_a_declared_input(name, is_refused):
     definition = workflow([step("read", "expression", expression=f"inputs.{name} ?? []")])
     assert bool(check_payload(json.dumps(definition | {"inputs": {"user": {}}})).problems) == is_refused
+
+
+@pytest.mark.parametrize(("name", "meant"), [("wor", "word"), ("itemss", "items"), ("userId", "user_id")])
+def test_a_field_is_misspelled_by_the_same_rule(name, meant):
+    assert likely_spelling(name, ["other", meant], 4) == meant
 
 
 def test_only_an_undeclared_name_beside_an_omitted_one_counts():

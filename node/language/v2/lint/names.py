@@ -9,7 +9,7 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.input_names import misspelled_inputs
 from node.language.plan import Plan, StepPlan
-from node.language.spelling import INFLECTIONS
+from node.language.spelling import INFLECTION
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.step_types import OWN_ITEM_TYPES
 
@@ -64,7 +64,7 @@ def check_misspelled_inputs(plan: Plan) -> Iterable[ValidationIssue]:
         for name in sorted({name for text in texts for name in _INPUT_READ.findall(text)} - declared.keys()):
             hints += 1
             for similar in (
-                misspelled_inputs(declared, [name], endings=INFLECTIONS)[:1] if hints <= hints_max else ()
+                misspelled_inputs(declared, [name], ending=INFLECTION)[:1] if hints <= hints_max else ()
             ):
                 text = f"inputs.{name} is not declared; did you mean {similar.path}? If not, declare it in `inputs`"
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
