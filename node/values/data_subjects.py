@@ -14,7 +14,12 @@ from typing import Final
 
 from node.language.v2.expressions.functions import text_of
 from node.language.v2.expressions.grammar import compile_expression
-from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, tolerating_mistakes
+from node.language.v2.expressions.scope import (
+    ExpressionError,
+    ExpressionScope,
+    keeping_parsed_json,
+    tolerating_mistakes,
+)
 from node.language.values import Value
 
 subjects_max: Final = 16
@@ -67,9 +72,8 @@ def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) ->
     found: list[str] = []
     for text in expressions:
         try:
-            with (
-                tolerating_mistakes()
-            ):  # The subjects of stored data must stay computable, so that it can be erased.
+            # The subjects of stored data must stay computable, so that it can be erased.
+            with tolerating_mistakes(), keeping_parsed_json():
                 value = compile_expression(text).evaluate(scope)
         except ExpressionError:
             if any(names.get("inputs", {}).get(name) is None for name in _INPUT.findall(text)):

@@ -25,6 +25,7 @@ from node.language.v2.expressions.scope import (
     ExpressionScope,
     emulate_release_0_1,
     emulate_release_0_2,
+    keeping_parsed_json,
     tolerating_mistakes,
 )
 from node.language.values import Value
@@ -73,7 +74,8 @@ def compute_item_keys(
         scope.work_left = KEYS_WORK_MAX
         for text in expressions:
             try:
-                keys[text].append(_evaluate_key(text, scope))
+                with tolerating_mistakes():  # A running loop must keep its keys across an upgrade.
+                    keys[text].append(_evaluate_key(text, scope))
             except PolicyKeyInvalid:
                 raise PolicyKeyInvalid(
                     f"policy key {text!r} cannot be computed for item {index}: it must return a string of at most "
@@ -133,7 +135,8 @@ def _evaluate_key(text: str, scope: ExpressionScope) -> str:
         compiled = compile_expression(text)
         if any(call.has_zone() or (emulate_release_0_1.get() and call.is_newer()) for call in compiled.calls):
             raise ExpressionError(f"a function in {text!r} is not for keys")
-        value = compiled.evaluate(scope)
+        with keeping_parsed_json():
+            value = compiled.evaluate(scope)
         key = "" if value is None or isinstance(value, dict | list) else text_of(value)
         key.encode()  # raises for a lone surrogate, which cannot be stored
     except ExpressionError as error:

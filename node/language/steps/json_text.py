@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from node.language.values import JsonNumber, Value, parse_big_integer
+from node.language.values import INTEGER_DIGITS_MAX, JsonNumber, Value, from_json, parse_big_integer
 
 _SURROGATE_ESCAPE = re.compile(r"\\u[dD][89a-fA-F]")
 _SURROGATE = re.compile("[\ud800-\udfff]")
@@ -37,6 +37,12 @@ def _integer_or_float(text: str) -> float | int | str:
     return _float_or_text(text) if number is None else number
 
 
+def _integer_or_text(text: str) -> float | int | str:
+    if len(text) <= 15:
+        return float(text)
+    return int(text) if len(text) - (text[0] == "-") <= INTEGER_DIGITS_MAX else text
+
+
 _FLOATS = json.JSONDecoder(
     parse_float=_float_or_text, parse_int=_float_or_text, parse_constant=_reject_constant
 )
@@ -45,6 +51,7 @@ _EXACT = json.JSONDecoder(
 )
 _NUMBERS = json.JSONDecoder(parse_float=JsonNumber, parse_int=JsonNumber, parse_constant=_reject_constant)
 _LENIENT = json.JSONDecoder(parse_float=_float_or_text, parse_int=_integer_or_float, parse_constant=str)
+_RELEASE_0_23 = json.JSONDecoder(parse_int=_integer_or_text)
 
 _ACCEPTED: Final = "invalid value"
 """The result of `error_text` for text that Go's scanner accepts."""
@@ -90,6 +97,12 @@ def decode_numbers(text: str) -> Value:
 def decode_whole(text: str) -> Value:
     """Decode a document like `decode_exact`, but accept `NaN` and `Infinity`, which become strings."""
     return decode_exact(text, _LENIENT)
+
+
+def decode_as_0_23(text: str) -> Value:
+    """Decode a document as release 0.23.0 did: `1e999`, `NaN`, `$float` and `$bytes` give floats and files."""
+    value = from_json(_RELEASE_0_23.decode(text))
+    return _replace_surrogates(value) if _SURROGATE_ESCAPE.search(text) else value
 
 
 def is_json(text: str) -> bool:

@@ -20,7 +20,8 @@ from itertools import islice
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
-from node.language.steps.json_text import decode_whole
+from node.language.spelling import likely_spelling
+from node.language.steps.json_text import decode_as_0_23, decode_whole
 from node.language.v2.expressions import bytes_functions, dates, operators
 from node.language.v2.expressions.date_patterns import pattern_problem
 from node.language.v2.expressions.numeric_strings import (
@@ -40,9 +41,9 @@ from node.language.v2.expressions.scope import (
     LambdaFunction,
     MissingValue,
     emulate_release_0_1,
+    parses_json_as_0_23,
     reject_mistake,
 )
-from node.language.v2.expressions.spelling import likely_spelling
 from node.language.v2.expressions.time_zones import zone_of
 from node.language.v2.steps.approval_decisions import signal_chars_max
 from node.language.v2.value_previews import describe_element
@@ -338,7 +339,7 @@ def _to_json(value: Value) -> str:
 
 def _parse_json(text: Value) -> Value:
     try:
-        value = decode_whole(_text(text))
+        value = (decode_as_0_23 if parses_json_as_0_23.get() else decode_whole)(_text(text))
         return with_floats(value) if emulate_release_0_1.get() else value
     except ValueError as error:
         raise ExpressionError(f"not JSON: {error}") from error

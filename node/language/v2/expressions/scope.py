@@ -27,6 +27,8 @@ All replicas compute some policy keys, and must agree on them whatever release t
 """
 emulate_release_0_2: ContextVar[bool] = ContextVar("level2.as_in_0_2", default=False)
 """If true, functions behave exactly as in release 0.2.0. See `emulate_release_0_1`."""
+parses_json_as_0_23: ContextVar[bool] = ContextVar("level2.parses_json_as_0_23", default=False)
+"""If true, `parseJson` gives the values of release 0.23.0. See `keeping_parsed_json`."""
 _tolerates_mistakes: ContextVar[bool] = ContextVar("level2.tolerates_mistakes", default=False)
 
 
@@ -76,6 +78,16 @@ def tolerating_mistakes() -> Iterator[None]:
         yield
     finally:
         _tolerates_mistakes.reset(token)
+
+
+@contextmanager
+def keeping_parsed_json() -> Iterator[None]:
+    """Make `parseJson` behave as in release 0.23.0, for policy keys and data subjects, which must never change."""
+    token = parses_json_as_0_23.set(True)
+    try:
+        yield
+    finally:
+        parses_json_as_0_23.reset(token)
 
 
 def _no_clock() -> datetime:

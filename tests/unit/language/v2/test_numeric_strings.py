@@ -15,7 +15,12 @@ from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.lint.type_checks import strings_used_as_numbers
 from node.values.data_subjects import evaluate_subjects
-from node.values.policy_keys import PolicyKeyInvalid, compute_keys_or_shared, compute_policy_keys
+from node.values.policy_keys import (
+    PolicyKeyInvalid,
+    compute_item_keys,
+    compute_keys_or_shared,
+    compute_policy_keys,
+)
 from tests.unit.language.v2.step_runs import run_step
 
 
@@ -166,6 +171,25 @@ def test_replicas_compute_the_same_policy_keys_as_earlier_releases() -> None:
     assert compute_keys_or_shared(*arguments) == ["a1"]
     with pytest.raises(PolicyKeyInvalid):
         compute_policy_keys(*arguments)
+
+
+def test_the_key_of_an_item_keeps_its_value() -> None:
+    text, item = "item.shop + item.id", codec.encode({"item": {"shop": "a", "id": 1.0}})
+    assert compute_item_keys([text], [item], {}, "tenant", "execution") == {text: ["a1"]}
+
+
+@pytest.mark.parametrize(
+    ("json", "in_keys", "in_steps"),
+    [("1e999", "number", "text"), ('{"$float": "NaN"}', "number", "object"), ("NaN", "number", "text")],
+)
+def test_parse_json_keeps_its_earlier_values_in_keys_and_subjects(
+    json: str, in_keys: str, in_steps: str
+) -> None:
+    texts, inputs = ["type(parseJson(inputs.s))"], {"s": json}
+    for compute in (compute_keys_or_shared, compute_policy_keys):
+        assert compute(texts, codec.encode(inputs), "tenant", "execution") == [in_keys]
+    assert evaluate_subjects(texts, {"inputs": inputs}) == [in_keys]
+    assert compile_expression(texts[0]).evaluate(ExpressionScope({"inputs": inputs})) == in_steps
 
 
 def test_a_data_subject_stays_computable() -> None:
