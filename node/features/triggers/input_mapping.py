@@ -7,7 +7,7 @@ other trigger fills the declared inputs that it does not set itself. This module
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from math import inf
@@ -18,11 +18,13 @@ from msgspec import Struct
 from node.api.senders.parsing import FORM
 from node.errors import Problem, RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.deliveries.redaction import redact_request
 from node.language import codec
 from node.language.definition import InputSpec, ValidationIssue
 from node.language.input_names import REQUEST_INPUT, misspelled_inputs
 from node.language.inputs import describe_mismatch, kind_of
 from node.language.messages import WorkflowClassification
+from node.language.spelling import ANY_ENDING
 from node.language.steps.json_text import decode_whole
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.steps.http_response_bodies import media_type
@@ -98,12 +100,18 @@ def complete_inputs(
     given: dict[str, Value],
     event: Any,
     declared: DeclaredInputs,
+    secrets: Sequence[str] = (),
 ) -> MappedInputs:
-    """Add the sender's values to `given`, the trigger's rendered `inputs`. Raises `RequestInvalid` or `CodecError`."""
+    """Add the sender's values to `given`, the trigger's rendered `inputs`. Raises `RequestInvalid` or `CodecError`.
+
+    A mapping may leave out the webhook's signing `secrets` on purpose, so they are redacted in the added request.
+    """
     is_explicit, types = is_explicit_mapping(inputs), declared.types
     carrier, classes = "", declared.input_classes
     if definition.webhook is not None:
         if _takes_request(types.get(REQUEST_INPUT, "any")):
+            if is_explicit and REQUEST_INPUT not in given:
+                event = redact_request(event, secrets)
             given = {REQUEST_INPUT: event} | given
         elif not is_explicit and given.get(REQUEST_INPUT) is event:
             given = {}
@@ -121,7 +129,8 @@ def complete_inputs(
             fields = event if isinstance(event, dict) else {"event": event}
             carrier = next((name for name in _PAYLOAD_FIELDS if name in fields and name not in types), "")
             fields = _fields_of(fields.get(carrier)) | fields if carrier else fields
-        if typos := misspelled_inputs(types, fields.keys() | given.keys()):
+        # A sender cannot rename its fields, such as `forced` beside the input `force`.
+        if typos := misspelled_inputs(types, fields.keys() | given.keys(), ending=ANY_ENDING):
             raise inputs_error(typos)
         given = given | {name: fields[name] for name in unset if name in fields}
     is_classified = classes and carrier in given

@@ -99,14 +99,19 @@ async def start_manual_run(
     """Start a run of the schedule that the request's path names, for a time or with a stored delivery."""
     tenant, name = call.caller.tenant, call.parameters["name"]
     plan = await call.call_leader(PlanManualRun(tenant, name, time))
-    if delivery is not None and definition_of(plan.definition).subscription is not None:
+    definition = definition_of(plan.definition)
+    if delivery is not None and definition.subscription is not None:
         request = await build_replay_request(call, plan, delivery)
         request = replace(request, idempotency_key=key_as_sent(call, key))
     else:
+        secrets: list[str] = []
+        if delivery is not None and definition.webhook is not None and definition.webhook.secrets:
+            await call.node.vault.catch_up(tenant)
+            secrets += call.node.vault.secrets(tenant, definition.webhook.secrets).values()
         request = run_request(
             tenant,
             name,
-            definition_of(plan.definition),
+            definition,
             plan.inputs or b"",
             time=plan.time,
             since=plan.since,
@@ -115,6 +120,7 @@ async def start_manual_run(
             if delivery is not None
             else None,
             declared=plan.declared,
+            secrets=secrets,
             key=key_as_sent(call, key),
             by=call.caller,
         )

@@ -53,6 +53,7 @@ def run_request(
     deadline: float = 0.0,
     event: Any = None,
     declared: DeclaredInputs | None = None,
+    secrets: Sequence[str] = (),
     backfill_id: str = "",
     most: int = 0,
     priority: int | None = None,
@@ -63,7 +64,7 @@ def run_request(
     """Return the request that starts one run.
 
     `inputs` are the schedule's decrypted inputs. `most` is for a backfill, which has its own concurrency slots. `id` is
-    the execution ID, and is required outside the event loop's thread.
+    the execution ID, and is required outside the event loop's thread. `secrets` are a webhook's signing secrets.
 
     Raises `RequestInvalid` if the inputs cannot be rendered.
     """
@@ -87,7 +88,7 @@ def run_request(
         by=claim.by,
     )
     starts = body.signal is None or body.signal.start
-    mapped = map_inputs(definition, inputs, schedule, declared) if starts else MappedInputs(None)
+    mapped = map_inputs(definition, inputs, schedule, declared, secrets) if starts else MappedInputs(None)
     given = mapped.inputs
     return StartRequest(
         execution_id=id or new_execution_id(),
@@ -171,14 +172,18 @@ def evaluate_delivery_id(text: str, request: dict[str, Any], all_headers: dict[s
 
 
 def map_inputs(
-    definition: ScheduleDefinition, inputs: bytes, schedule: dict[str, Any], declared: DeclaredInputs | None
+    definition: ScheduleDefinition,
+    inputs: bytes,
+    schedule: dict[str, Any],
+    declared: DeclaredInputs | None,
+    secrets: Sequence[str] = (),
 ) -> MappedInputs:
     """Return the inputs of a run, including those that its delivery or event fills. Raises `RequestInvalid`."""
     if declared is None or "event" not in schedule:
         return MappedInputs(render_inputs(inputs, schedule))
     event = schedule["event"]
     return _render(
-        inputs, schedule, lambda given: complete_inputs(definition, inputs, given, event, declared)
+        inputs, schedule, lambda given: complete_inputs(definition, inputs, given, event, declared, secrets)
     )
 
 
@@ -199,7 +204,7 @@ def _render(inputs: bytes, schedule: dict[str, Any], encode: Callable[[dict[str,
         if any("request" in expression.names for expression in template.expressions):
             what = "the input mapping"
         return encode(template.fill(scope))
-    except (ExpressionError, codec.CodecError) as error:
+    except (ExpressionError, codec.CodecError, RecursionError) as error:
         text = f"{what} cannot be evaluated: {error}"
         if ("'event'" in text or "'request'" in text) and "event" not in schedule:
             text += (

@@ -57,6 +57,7 @@ def test_the_body_fills_the_inputs_that_the_workflow_declares_now(tenant: Tenant
     assert deliver(tenant, url, {"total": "150"}) == ["inputs.total"]
     assert deliver(tenant, url, b'{"total": 150') == ["inputs.total"]
     assert deliver(tenant, url, {"dryRun": True}) == ["inputs.dry_run"]
+    assert deliver(tenant, url, {"totals": [1], "dry_runs": 2}) == DEFAULTS
     register(tenant, **REQUIRED)
     assert deliver(tenant, url, {"id": "A"}) == DEFAULTS | {"id": "A"}
     assert deliver(tenant, url, {}) == ["inputs.id"]

@@ -131,6 +131,17 @@ def test_an_accepted_delivery_is_shown_without_the_signing_secret(cluster: Clust
     assert deliveries(cluster, to)[0]["request"]["headers"]["x-key"] == "***"
 
 
+def test_the_request_that_is_added_to_a_mapping_has_no_signing_secret(cluster: Cluster) -> None:
+    inputs = {"n": "{{ request.body.n }}"}
+    to = webhook(
+        cluster, workflow=workflow(cluster, ECHO), signature="github", secret="signing-key", inputs=inputs
+    )
+    body = b'{"n": 1, "key": "signing-key"}'
+    first = call(to.url, body, github_signature(body) | JSON).json()["execution_id"]
+    for id in (first, resend(cluster, to, deliveries(cluster, to)[0]).json()["id"]):
+        assert result(cluster, id)["request"]["body"] == {"n": 1, "key": "***"}
+
+
 def test_the_token_of_a_failed_meta_challenge_is_not_stored(cluster: Cluster) -> None:
     to = webhook(cluster, signature="github", secret="signing-key")
     query = "?hub.challenge=1&hub.verify_token=my-meta-token&hub_verify_token=my-meta-token"

@@ -35,6 +35,8 @@ def _longest_first(secrets: Iterable[str]) -> list[str]:
 
 
 def _redact(value: Any, secrets: list[str]) -> Any:
+    if not secrets:
+        return value
     if isinstance(value, dict):
         return {_redact(name, secrets): _redact(each, secrets) for name, each in value.items()}
     if isinstance(value, list):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
@@ -83,6 +83,7 @@ def start_request(
     by: Caller,
     id: str,
     claim: RunClaim = _UNSCHEDULED_CLAIM,
+    secrets: Sequence[str] = (),
 ) -> StartRequest:
     """Build the start request for a delivery or event. It can be called from any thread.
 
@@ -100,6 +101,7 @@ def start_request(
         deadline=found.now + definition.finish_within_s if definition.finish_within_s else 0.0,
         event=event,
         declared=found.declared,
+        secrets=secrets,
         key=f"{name}/{sha256(sent_id.encode('utf-8', 'replace')).hexdigest()[:40]}" if sent_id else None,
         by=by,
         id=id,

@@ -112,6 +112,8 @@ class WebhookRun:
     async def _start_request(self) -> StartRequest:
         encryptor = await self._call.node.opening.encryptor_for_new(self._by.tenant)
         settings, incoming, webhook = self._settings, self._incoming, self._webhook
+        names = settings.secrets
+        secrets = list(self._call.node.vault.secrets(self._by.tenant, names).values()) if names else []
 
         def build() -> StartRequest:
             """Do all the work that grows with the size of the body, including freeing the parsed value."""
@@ -148,6 +150,7 @@ class WebhookRun:
                 by=self._by,
                 id=self._execution_id,
                 claim=claim,
+                secrets=secrets,
             )
             return replace(request, is_literal=True)
 
