@@ -95,8 +95,10 @@ def check_payload(
         problems += [Problem(each.path, each.message) for each in find_mistakes(plan)]
     problems = problems[:problems_max]
     steps_total = len(definition.steps)
-    if not steps_total:
-        warnings += _not_a_workflow_warning(raw)
+    if not steps_total and (text := _not_a_workflow_message(raw)):
+        warnings += (Problem("", text, "warning"),)
+        if problems and plan is not None and plan.level == 1:
+            problems = [Problem("", text)]  # Advice about `language` would not help.
     if problems:
         # Without `language`, a quirk of version 1 is a problem, and need not be repeated as a warning.
         warnings = tuple(one for one in warnings if not any(one.message in each.message for each in problems))
@@ -106,18 +108,17 @@ def check_payload(
     return CheckReport(True, "", (), steps_total, warnings=warnings, plan=plan)
 
 
-def _not_a_workflow_warning(raw: bytes | str) -> tuple[Problem, ...]:
-    """Warn about an object without `nodes`. It loads, as in the original Thaiyyal, but runs nothing."""
+def _not_a_workflow_message(raw: bytes | str) -> str:
+    """Describe an object without `nodes`, or return "". It loads, as in the original Thaiyyal, but runs nothing."""
     try:
         document = json.loads(raw)
     except (ValueError, RecursionError):  # The original's parser accepts more than Python's.
-        return ()
+        return ""
     if not isinstance(document, dict) or "nodes" in document:
-        return ()
-    text = "it has no `nodes`, so nothing runs: is it a workflow?"
+        return ""
     if document and all(isinstance(each, dict) and "base_url" in each for each in document.values()):
-        text = "this is not a workflow, but a file of named HTTP clients for `thaiyyal-node start --http-clients FILE`"
-    return (Problem("", text, "warning"),)
+        return "this is not a workflow, but a file of named HTTP clients for `thaiyyal-node start --http-clients FILE`"
+    return "it has no `nodes`, so nothing runs: is it a workflow?"
 
 
 def _problems(error: LoadError) -> tuple[Problem, ...]:

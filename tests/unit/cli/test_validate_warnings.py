@@ -48,9 +48,9 @@ def test_warnings_are_in_the_json_too(late: str, capsys: pytest.CaptureFixture[s
     [
         (
             '{"bank": {"base_url": "http://h/bank"}}',
-            transcribed("warning", "http"),
+            transcribed("--http-clients"),
         ),
-        ('{"basket": "rice"}', transcribed("warning", "nodes")),
+        ('{"basket": "rice"}', transcribed("`nodes`")),
         ('{"nodes": []}', transcribed("valid", "0 steps")),
         ('{"nodes": [{"id": "a", "type": "number", "data": {"value": 1}}]}', transcribed("valid", "1 step")),
     ],
@@ -62,7 +62,7 @@ def test_a_file_that_is_not_a_workflow_is_not_reported_as_valid(
     file.write_text(content)
     with pytest.raises(SystemExit) as ended:
         main(["validate", str(file)])
-    [line] = [each for each in "".join(capsys.readouterr()).splitlines() if each.startswith(f"{file}: ")]
+    [line] = [each for each in "".join(capsys.readouterr()).splitlines() if each.startswith(f"{file}:")]
     assert (ended.value.code, line) == (0 if "nodes" in content else 1, said)
 
 
