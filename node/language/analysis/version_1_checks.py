@@ -18,6 +18,7 @@ from node.language.analysis.version_hints import version_2_features
 from node.language.classification.changes import tags_by_location
 from node.language.definition import Definition, FlowEdge, ValidationIssue
 from node.language.inputs import is_input_declaration
+from node.language.loading.go_json import fold_key, object_from_pairs, pairs_of
 from node.language.plan import Plan, StepPlan
 from node.language.policies.node_labels import read_declared_labels
 from node.language.policies.policy import STEP_FIELDS, WORKFLOW_FIELDS
@@ -45,6 +46,13 @@ _TAKES_ARRAY: Final = _RETURNS_WRAPPED_ARRAY | {
 }
 _REDUNDANT_FIELDS: Final = (("method", "GET"), ("parser", "json"))
 """Ignored fields of the original engine's examples that only repeat the default."""
+_KEYS_IN_ANY_CASE: Final = {
+    name.lower(): name
+    for name in (
+        "workflow_id", "nodes", "edges", "id", "type", "data",
+        "source", "target", "sourceHandle", "targetHandle", "condition",
+    )
+}  # fmt: skip
 
 
 def check_missing_language(plan: Plan, tree: Mapping[str, Any]) -> Iterator[ValidationIssue]:
@@ -201,8 +209,24 @@ def _ignored_keys(plan: Plan, tree: Mapping[str, Any]) -> Iterator[ValidationIss
             yield ValidationIssue(
                 f"nodes[{step.index}].data.{name[:200]}", f"the field {name[:200]!r} is ignored"
             )
+    tree = _with_standard_case(tree)
+    for name in "nodes", "edges":
+        if isinstance(tree.get(name), list):
+            tree[name][:] = map(_with_standard_case, tree[name])
     for found in check_keys(plan.definition, tree):
         yield ValidationIssue(found.path, "this key is ignored")
+
+
+def _with_standard_case(value: Any) -> Any:
+    """Return a copy of an object in which the keys that version 1 reads in any case have their usual spelling."""
+    if not isinstance(value, dict):
+        return value
+    return object_from_pairs(
+        [
+            (_KEYS_IN_ANY_CASE.get(fold_key(key), key), list(item) if isinstance(item, list) else item)
+            for key, item in pairs_of(value)
+        ]
+    )
 
 
 def _misread_steps(plan: Plan) -> Iterator[ValidationIssue]:

@@ -226,6 +226,14 @@ def test_a_workflow_that_version_1_would_misread_must_declare_its_language(case)
     assert report_of(workflow | {"language": 1}).valid
 
 
+def test_version_1_reads_its_own_keys_in_any_case_but_ignores_other_keys():
+    one, two = ({"ID": id, "Type": "number", "Data": {"value": 1}} for id in "ab")
+    workflow = {"Workflow_ID": "w", "Nodes": [one, two], "Edges": [{"Source": "a", "Target": "b"}]}
+    assert report_of(workflow).valid
+    ignored = report_of(workflow | {"Nodes": [one, two | {"undo": "a"}]}).problems
+    assert [each.path for each in ignored] == ["nodes[1].undo"]
+
+
 RIGHT = {
     "price in dollars": flow([step("l", "log", message="${{ inputs.amount }} for node.js")]),
     "always": flow([BOSS, PAY], "boss:always pay"),
