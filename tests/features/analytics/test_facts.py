@@ -182,9 +182,9 @@ def test_a_fact_that_reads_classified_data_gets_a_warning_unless_a_step_declassi
         {"facts": {"key": "secrets.KEY"}, "nodes": [step("one", "number", value=1)]},
     ],
 )
-def test_editor_metadata_and_language_version_1_stay_valid_and_define_no_facts(payload):
-    problems, [warning] = validation_messages(payload)
-    assert (problems, warning, reader_of(payload)) == ([], transcribed(), None)
+def test_facts_without_effect_are_refused_and_define_no_facts_in_a_stored_version(payload):
+    problems, warnings = validation_messages(payload)
+    assert (problems, warnings, reader_of(payload)) == ([transcribed()], [], None)
 
 
 async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_still_runs(monkeypatch):
@@ -200,7 +200,8 @@ async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_sti
                 lambda *_: None,
             )
             await node.register("old", payload)
-        await node.register("old", payload)
+        with pytest.raises(RequestInvalid, match=r"facts\.key"):
+            await node.register("old", payload)
         [view] = await node.engine.starts.start(
             [node.rig.request("", workflow=None, workflow_id="old")], wait_s=20
         )

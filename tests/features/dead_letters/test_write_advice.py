@@ -22,11 +22,9 @@ class Shop:
     client: SyncClient
     sink: Ledger
 
-    def pay(self, name, status, beside=None):
+    def pay(self, name, status, beside=None, body="{{ input }}"):
         """Return a write whose first request gets this status."""
-        return step(
-            "pay", "http", beside, method="POST", url=self.sink.url(f"{name}-{status}"), body="{{ input }}"
-        )
+        return step("pay", "http", beside, method="POST", url=self.sink.url(f"{name}-{status}"), body=body)
 
     def order(self, name, status, beside=None):
         return flow(PRICE, self.pay(name, status, beside), edges="price>pay")
@@ -97,7 +95,11 @@ def test_a_dead_letter_shows_its_keys_and_an_edit_warns_if_it_is_in_doubt(shop, 
 
 
 def test_an_edit_that_replaces_a_child_warns_although_its_write_has_succeeded(shop):
-    child = flow(shop.pay("replaced", 200), step("bad", "expression", expression="1 / 0"), edges="pay>bad")
+    child = flow(
+        shop.pay("replaced", 200, body={"n": 1}),
+        step("bad", "expression", expression="1 / 0"),
+        edges="pay>bad",
+    )
     dead_letter = shop.letter(shop.parent("replaced", child, DEAD_LETTER))
     assert not dead_letter.in_doubt
     assert "call" in shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}").stderr
@@ -113,7 +115,7 @@ def test_a_fork_warns_about_the_write_that_terminate_interrupted_in_a_child(shop
 
 
 def test_on_a_terminal_a_fork_that_repeats_a_write_needs_confirmation(shop, monkeypatch):
-    workflow = flow(shop.pay("asked", 200), PRICE, edges="pay>price")
+    workflow = flow(shop.pay("asked", 200, body={"n": 1}), PRICE, edges="pay>price")
     id = shop.client.run(workflow).id
     assert [each.in_doubt for each in shop.client.fork(id, "pay", dry_run=True).writes_again] == [False]
     monkeypatch.setattr("os.isatty", lambda descriptor: True)

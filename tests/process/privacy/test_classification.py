@@ -121,10 +121,12 @@ def test_a_new_version_is_encrypted_according_to_its_own_classification(admin, s
         assert support.run("changes", {"a": "x"})["final_output"] == shown
 
 
-def test_a_class_written_by_an_editor_is_ignored_until_the_tenant_defines_it(cluster, admin, support):
-    admin.register("drawn", flow(step("a", "expression", {"class": "wide"}, expression="1")))
-    assert support.run("drawn", {})["final_output"] == 1
+def test_a_class_is_refused_until_the_tenant_defines_it(cluster, admin, support):
+    drawn = flow(step("a", "expression", {"class": "wide"}, expression="1"))
+    with pytest.raises(Refused, match="class_unknown"):
+        admin.register("drawn", drawn)
     admin.at(cluster.leader()).send("PUT", "/v1/data/classes/wide", {})
+    admin.register("drawn", drawn)
     assert support.run("drawn", {})["final_output"] == "[wide]"
 
 

@@ -239,6 +239,8 @@ def test_shared_state_is_available_in_both_language_versions(bench: EditorClient
         "use": "variables.x * input.value + context.n",
     }
     for level in (1, 2):
+        if level == 2:
+            steps["two"] = ("counter", {"counter_op": "increment", "shared": True})
         flow = build_workflow(steps, ">".join(steps), level=level)
         ran = bench.run(flow, n=1)
         for step in ("two", "use"):

@@ -37,7 +37,8 @@ class Shop:
 
     def post(self, id, **policy):
         policy = {"retry": {"max_attempts": 1}, **policy}
-        return step(id, "http", policy, method="POST", url=self.sink.url(id), body={"got": "{{ input }}"})
+        body = {"got": "{{ input }}" if id == "refund" else None}
+        return step(id, "http", policy, method="POST", url=self.sink.url(id), body=body)
 
     def order(self, *more, paths=("reserve pay ship",)):
         nodes = [self.post("reserve", undo="release"), self.post("pay", undo="refund")]

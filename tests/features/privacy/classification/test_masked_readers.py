@@ -120,9 +120,8 @@ def test_changed_code_that_reads_no_personal_data_is_a_change(
 
 
 def test_an_inconclusive_step_does_not_hide_a_later_change(served: EmbeddedNode, author: SyncClient) -> None:
-    bundle = masked_bundle(
-        served, author, flow([step("of_age", "add_tax", amount="{{ inputs.age }}"), ONE, TAX], **MARKED)
-    )
+    steps = [step("of_age", "add_tax", amount="{{ inputs.age }}"), ONE, step("tax", "add_tax")]
+    bundle = masked_bundle(served, author, flow(steps, **MARKED))
     assert differences_of(replay_bundle(bundle, step_types=taxing(2))) == [
         ("stand_ins_decide", "of_age"),
         ("not_repeatable", "tax"),

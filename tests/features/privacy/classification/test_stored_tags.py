@@ -9,9 +9,10 @@ from unittest.mock import ANY
 
 import pytest
 
+from node.coordinator.leader.versions import registry
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.support.nodes.node_process import ROOT
-from tests.support.rigs.classification_rig import options, person, register, step
+from tests.support.rigs.classification_rig import options, person, register, run, step
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal.client import ApiError
 
@@ -45,7 +46,10 @@ def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: Embedde
     assert list(marks.warnings) == [transcribed("ibn", "iban")]
 
 
-def test_an_editor_class_is_not_treated_as_a_data_class_when_tags_are_stored(served: EmbeddedNode) -> None:
+def test_an_editor_class_is_not_treated_as_a_data_class_when_tags_are_stored(
+    served: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry, "check_no_mistakes", lambda *_: None)  # Like an older release.
     steps = (
         step("go", "wait_signal", "wide", name="go"),
         step("a", "expression", "wide", expression="input.payload"),
@@ -57,6 +61,17 @@ def test_an_editor_class_is_not_treated_as_a_data_class_when_tags_are_stored(ser
         client.signal(id, "go", 5)
         assert list(client.marks.way("drawn").classes) == ["personal"]
     assert person(served, "operator")("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 5
+
+
+def test_a_class_in_a_stored_version_is_ignored_until_the_tenant_defines_it(
+    served: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry, "check_no_mistakes", lambda *_: None)  # Like an older release.
+    register(served, "styled", step("a", "expression", "bold", expression="1"))
+    operator = person(served, "operator")
+    assert operator("GET", f"/v1/executions/{run(served, 'styled')['id']}")["final_output"] == 1
+    served.request("PUT", "/v1/data/classes/bold", {})
+    assert operator("GET", f"/v1/executions/{run(served, 'styled')['id']}")["final_output"] == "[bold]"
 
 
 def test_the_data_flow_includes_stored_tags_and_follows_sub_workflows(served: EmbeddedNode) -> None:
