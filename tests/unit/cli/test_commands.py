@@ -431,12 +431,18 @@ async def test_a_rejected_request_exits_with_4_and_lists_every_problem(
     served.engine.fail_with = RequestInvalid(
         "the graph is wrong",
         code="workflow_invalid",
-        problems=[NodeProblem("edges[0].target", "there is no node x")],
+        problems=[
+            NodeProblem("nodes[0]", "it is alone"),
+            NodeProblem("edges[0].target", "there is no node x"),
+        ],
     )
     status, _, err = await command("run", number, "--node", served.address)
     assert status == 4
-    assert "the graph is wrong (workflow_invalid)" in err
-    assert "edges[0].target: there is no node x" in err
+    first, second = err.splitlines()[:2]
+    assert first.startswith(f"Error: {number}:1:")
+    assert first.endswith("nodes[0]: it is alone")
+    assert second.startswith(f"  {number}:1:")
+    assert second.endswith("edges[0].target: there is no node x (workflow_invalid)")
     served.engine.fail_with = StorageFull("no space left in /data")
     status, _, err = await command("run", number, "--node", served.address)
     assert (status, "no space left in /data (storage_full)" in err) == (4, True)

@@ -33,4 +33,4 @@ async def test_saved_workflows_are_copied_with_their_ids(tenant: Tenant, tmp_pat
         printed, _ = await copying.communicate()
         assert (copying.returncode, printed.decode()) == (0, "copied five\n")
         assert new.request("POST", f"/api/v1/workflow/execute/{saved}")["workflow_name"] == "five"
-        assert new.request("GET", f"/v1/workflows/{saved}")["workflow"] == payload
+        assert new.request("GET", f"/v1/workflows/{saved}")["workflow"] == {"language": 1, **payload}

@@ -227,22 +227,22 @@ def test_a_misspelt_type_is_looked_for_in_the_packages() -> None:
         assert check_payload(text).error == transcribed()
 
 
-def test_a_field_that_the_result_does_not_have_is_warned_of() -> None:
+def test_a_field_that_the_result_does_not_have_is_refused() -> None:
     workflow = querying()
     read = '[node.a.rows[0].x, node["a"].cuont, node.a?.row, node.a.keys(), node.a.error]'
     workflow["nodes"].append({"id": "b", "type": "expression", "data": {"expression": read}})
-    assert [each.message for each in check_payload(json.dumps(workflow), packages=SHELF).warnings] == [
+    assert [each.message for each in check_payload(json.dumps(workflow), packages=SHELF).problems] == [
         transcribed("'a'", "cuont", "count"),
         transcribed("'a'", "row", "rows"),
     ]
 
 
-def test_for_loaded_modules_a_mistyped_field_warns_and_code_fields_stay_literal() -> None:
+def test_for_loaded_modules_a_mistyped_field_is_refused_and_code_fields_stay_literal() -> None:
     def first(sql: Code) -> None: ...
 
     own = {"acme.query": adapt(describe(query, name="acme.query", repeatable=True))}
     report = check_payload(json.dumps(querying(limit="many", sql="{{1,2}}", connection="{{ 1 }}")), own)
-    assert [each.path for each in report.warnings] == ["nodes[0].data.limit"]
+    assert [each.path for each in report.problems] == ["nodes[0].data.limit"]
     assert report.plan is not None
     assert report.plan.segments[0].repeatable
     assert check_payload(json.dumps(querying(sql="{{ inputs.x }}")), own).error == transcribed("sql")
