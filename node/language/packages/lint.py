@@ -11,6 +11,7 @@ from node.language.definition import ValidationIssue
 from node.language.packages.schema_validation import unknown_name_hint, validate_against_schema
 from node.language.plan import Plan
 from node.language.policies.policy import misplaced_field_advice
+from node.language.steps.base import StepParameters
 from node.language.v2.expressions.grammar import references_in
 
 hints_max: Final = 100
@@ -38,7 +39,7 @@ def check_parameters(plan: Plan) -> Iterator[ValidationIssue]:
                 f"{step.id!r}; remove the field or the edge"
             )
             yield ValidationIssue(f"{path}.{first}", text)
-        if first and not step.sources and first not in data and not parameters.input_optional:
+        if first and not step.sources and first not in data and not _may_be_omitted(parameters):
             text = f"{name} would receive null for {first!r}; add an edge to {step.id!r}, or set {first!r} in its data"
             yield ValidationIssue(path, text)
         known = [*parameters.fields, first] if first else parameters.fields
@@ -57,6 +58,13 @@ def check_parameters(plan: Plan) -> Iterator[ValidationIssue]:
             elif not parameters.others:
                 advice = misplaced_field_advice(field) or f"it takes {', '.join(known) or 'none'}"
                 yield ValidationIssue(f"{path}.{field}", f"{name} has no parameter {field!r}; {advice}")
+
+
+def _may_be_omitted(parameters: StepParameters) -> bool:
+    """Return whether the first parameter has a default, is named as unused, or is annotated as `X | None`."""
+    first = parameters.input_field
+    kinds = parameters.schema.get("properties", {}).get(first, {}).get("type", ())
+    return parameters.input_optional or first.startswith("_") or "null" in kinds
 
 
 def mistyped_fields(plan: Plan) -> Iterator[ValidationIssue]:

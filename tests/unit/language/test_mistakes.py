@@ -7,6 +7,7 @@ import pytest
 from node.coordinator.payload_validation import check_payload
 from node.language.steps.base import StepParameters, StepType
 from tests.conformance.cases import load_family, missing_reason
+from tests.support.rigs.bundles_rig import step_types_of
 from tests.transcripts import transcribed
 
 
@@ -232,6 +233,19 @@ def test_version_1_reads_its_own_keys_in_any_case_but_ignores_other_keys():
     assert report_of(workflow).valid
     ignored = report_of(workflow | {"Nodes": [one, two | {"undo": "a"}]}).problems
     assert [each.path for each in ignored] == ["nodes[1].undo"]
+
+
+def test_a_python_step_without_an_edge_needs_its_first_argument_unless_null_is_expected():
+    def needs(order: dict): ...
+    def untyped(order): ...
+    def allows_null(order: dict | None): ...
+    def ignores(_): ...
+
+    workflow = json.dumps(flow([step("a", "own")]))
+    assert [
+        check_payload(workflow, step_types_of(own=("pure", function))).valid
+        for function in (needs, untyped, allows_null, ignores)
+    ] == [False, False, True, True]
 
 
 RIGHT = {
