@@ -14,7 +14,7 @@ def add_one(number: float) -> float:
 
 
 @step_type("busy_for", effect="read")
-def busy_for(value: object, seconds: float) -> float:
+def busy_for(value: object = None, *, seconds: float) -> float:
     """A task of known length that needs no core."""
     time.sleep(seconds)
     return seconds

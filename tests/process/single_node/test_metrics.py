@@ -28,7 +28,7 @@ FAILS = {
         {
             "id": "fail",
             "type": "lasts",
-            "data": {"seconds": "no number"},
+            "data": {"seconds": -1},
             "policy": {
                 "retry": {"max_attempts": 2, "initial_interval_s": 0.01},
                 "on_exhausted": "dead_letter",

@@ -76,9 +76,13 @@ class Waiting(NamedTuple):
     address: str
 
 
-def started(client: SyncClient, signal: str, *nodes: dict[str, Any]) -> Waiting:
-    """Start an execution that creates a signed link and then runs the waiting steps `nodes` in sequence."""
-    made = {"id": "made", "type": "expression", "data": {"expression": f'link("{signal}")'}}
+def started(client: SyncClient, signal: str, *nodes: dict[str, Any], is_computed: bool = False) -> Waiting:
+    """Start an execution that creates a signed link and then runs the waiting steps `nodes` in sequence.
+
+    Validation cannot check the link if its signal's name is computed.
+    """
+    expression = f'link(inputs.signal ?? "{signal}")' if is_computed else f'link("{signal}")'
+    made = {"id": "made", "type": "expression", "data": {"expression": expression}}
     steps = [made, *nodes]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
     id = client.start(workflow={"language": 2, "nodes": steps, "edges": edges}).id
@@ -238,9 +242,8 @@ def test_an_approval_without_named_approvers_is_decided_on_its_page(
 def test_a_link_cannot_bypass_named_approvers(process: NodeProcess, client: SyncClient) -> None:
     """A link does not count as an approver, even if an approver is named "link"."""
     names = ["ann", "link", "approval:boss"]
-    waiting = started(
-        client, "approval:boss", {"id": "boss", "type": "approval", "data": {"approvers": names}}
-    )
+    boss = {"id": "boss", "type": "approval", "data": {"approvers": names}}
+    waiting = started(client, "approval:boss", boss, is_computed=True)
     assert send(process, waiting.address, None).words == transcribed()
     refused = send(process, waiting.address, b'{"approved": true}', **JSON)
     assert (refused.status, refused.code) == (403, "not_an_approver")

@@ -31,7 +31,7 @@ def payload(url: str) -> dict[str, Any]:
             {"id": "ask", "type": "http", "data": {"url": url, "method": "POST", "body": {"n": 1}}},
             {"id": "each", "type": "for_each", "data": {"items": "{{ [1, 2] }}"}},
             {"id": "round", "type": "who", "data": {}},
-            {"id": "fail", "type": "lasts", "data": {"seconds": "no number"}, "policy": retry},
+            {"id": "fail", "type": "lasts", "data": {"seconds": -1}, "policy": retry},
         ],
         "edges": [
             {"source": "ask", "target": "each"},

@@ -19,7 +19,8 @@ def test_children_waits_and_shared_state_survive_kill_9(tmp_path: Path) -> None:
                 ),
                 workflow_id="child",
             )
-            put = workflow(step("v", "number", value=7), cache("set", "k", ttl="1h"), edges="v > cache")
+            keep = cache("set", "k", ttl="1h", scope="tenant")
+            put = workflow(step("v", "number", value=7), keep, edges="v > cache")
             assert finished(client, put).error is None
             slow = workflow(step("t", "throttle", requests_per_second=0.5, key="slow"))
             assert finished(client, slow).error is None
@@ -36,7 +37,7 @@ def test_children_waits_and_shared_state_survive_kill_9(tmp_path: Path) -> None:
         process.kill()
         process.start()
         with process.client() as client:
-            assert finished(client, workflow(cache("get", "k"))).final_output["value"] == 7
+            assert finished(client, workflow(cache("get", "k", scope="tenant"))).final_output["value"] == 7
             children = client.list(workflow="child").executions
             assert len(children) == 2
             for child in children:
