@@ -97,13 +97,20 @@ class ApiRunner:
             outcome = await self._outcome(case, case.payload(server.url))
             return check(case, case.expected(server.url), outcome)
 
-    async def _outcome(self, case: Case, payload: bytes) -> Outcome:
+    async def _start(self, payload: bytes) -> tuple[bool, dict[str, Any]]:
+        """Return whether the node accepted the workflow, and its response."""
         body = b'{"wait_s":%d,"workflow":%s}' % (wait_s, payload)
         headers = {"Content-Type": "application/json"}
         async with self._session.post(f"{self._url}/v1/executions", data=body, headers=headers) as response:
-            answer: dict[str, Any] = await response.json(content_type=None)
-            if response.status not in (200, 202):
-                return Outcome(False, _stage(case), _refusal(case, answer))
+            return response.status in (200, 202), await response.json(content_type=None)
+
+    async def _outcome(self, case: Case, payload: bytes) -> Outcome:
+        is_accepted, answer = await self._start(payload)
+        # A case that tests a quirk needs its language version. The original's examples must run unchanged.
+        if not is_accepted and case.family != "examples" and '"language": 1' in answer.get("detail", ""):
+            is_accepted, answer = await self._start(payload.replace(b"{", b'{"language":1,', 1))
+        if not is_accepted:
+            return Outcome(False, _stage(case), _refusal(case, answer))
         if answer["status"] not in ("completed", "failed"):
             return Outcome(False, error=f"status {answer['status']} after {wait_s} s")
         error = answer.get("error")
