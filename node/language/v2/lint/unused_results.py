@@ -47,6 +47,7 @@ def check_dropped_inputs(plan: Plan) -> Iterator[ValidationIssue]:
     candidates = (
         (step, source)
         for step in merges
+        if step.sources[0][0] in steps  # A loop's item is not a step.
         for source, _ in step.sources[1:]
         if targets.get(source) == {step.id} and source not in read and not plan.is_compensation_entry(step)
     )
