@@ -201,7 +201,16 @@ QUIET = {
     ),
     "the result is not the input": workflow([TEXT, expression("u", "input == 7")]),
     "a compensated merge": workflow(
-        [CHECK, B, undo("a", "u"), expression("u", "input.result")], "b a", "check:always b", "check:true a"
+        [
+            CHECK,
+            step("also", "condition", condition="inputs.also"),
+            B,
+            undo("a", "u"),
+            expression("u", "input.result"),
+        ],
+        "b a",
+        "also:true b",
+        "check:true a",
     ),
     "approval in finally": workflow([A, step("c", "approval")], **FINALLY),
     "cache in a compensation": workflow(
