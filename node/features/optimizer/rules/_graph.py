@@ -15,7 +15,7 @@ from node.features.optimizer.suggestion import AddEdge, AddStep, DefinitionEdit,
 from node.language.definition import ALWAYS_PORT, LoadError
 from node.language.runtime.input_digest import EdgeInputUsage
 from node.language.v2.expressions.grammar import CompiledExpression
-from node.language.v2.expressions.templates import split_template
+from node.language.v2.expressions.templates import EXPECTS_NULL, split_template
 from node.language.v2.plan import ERROR_PORT
 
 steps_reshaped_max: Final = 500
@@ -233,8 +233,12 @@ def as_expression(value: Any) -> str | None:
     if len(pieces) == 1 and isinstance(pieces[0], CompiledExpression):
         return pieces[0].text
     return " + ".join(
-        json.dumps(piece, ensure_ascii=False)
-        if isinstance(piece, str)
-        else f'(({piece.text}) == null ? "" : text({piece.text}))'
+        json.dumps(piece, ensure_ascii=False) if isinstance(piece, str) else _as_text(piece.text)
         for piece in pieces
     )
+
+
+def _as_text(expression: str) -> str:
+    """Return an expression that equals a template within other text. Like it, `+` fails for an unexpected null."""
+    for_null = '""' if EXPECTS_NULL.search(expression) else f'"" + ({expression})'
+    return f"(({expression}) == null ? {for_null} : text({expression}))"

@@ -17,7 +17,7 @@ from node.language.values import Bytes, Value, json_form
 
 _BRACE_OR_STRING = re.compile(r"[{}]|\"[^\"\\]*(?:\\.[^\"\\]*)*\"?|'[^'\\]*(?:\\.[^'\\]*)*'?", re.DOTALL)
 """Matches a brace, or a possibly unterminated string literal, inside which braces do not count."""
-_EXPECTS_NULL = re.compile(r"\bnull\b|\?\.")
+EXPECTS_NULL = re.compile(r"\bnull\b|\?\.")
 """Matches an expression whose author has provided for null, as in `x ?? null` or `a?.b`."""
 
 KeyFields = bool | Mapping[str, "KeyFields"]
@@ -140,7 +140,7 @@ def strict_text(piece: CompiledExpression, scope: ExpressionScope, *, is_key: bo
     A key never expects null, because everything that lacks the value would share one key.
     """
     value = piece.evaluate(scope)
-    if value is None and (is_key or not _EXPECTS_NULL.search(piece.text)):
+    if value is None and (is_key or not EXPECTS_NULL.search(piece.text)):
         shown = piece.text[:200]
         reject_mistake(
             f"{{{{ {shown} }}}} is null, which would leave a gap in the {'key' if is_key else 'text'}; "

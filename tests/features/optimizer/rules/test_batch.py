@@ -7,6 +7,7 @@ from itertools import pairwise
 
 import pytest
 
+from node.coordinator.payload_validation import check_payload
 from node.features.optimizer.patches import apply_edits
 from tests.features.optimizer.patch_rig import formula, get, runs, stored
 from tests.features.optimizer.rig import History, after, flow, step
@@ -54,7 +55,11 @@ SAME = {
         step(
             "one",
             "set",
-            values={"n": "{{ n }}", "text": 'to "{{ to }}"/{{ n }}', "fixed": [1, {"a b": None}, "ü"]},
+            values={
+                "n": "{{ n }}",
+                "text": 'to "{{ to ?? null }}"/{{ n }}',
+                "fixed": [1, {"a b": None}, "ü"],
+            },
         )
     ),
     "items by the edge": looping(DOUBLE, before=[formula("rows", "inputs.rows")]),
@@ -78,6 +83,15 @@ async def test_map_steps_give_the_same_result_as_the_loop(name):
     assert after(SAME[name], found)["one"]["type"] == "map"
     async with runs() as cluster:
         assert "completed" in await cluster.compare(SAME[name], found, INPUTS)
+
+
+async def test_a_map_step_fails_like_the_loop_if_null_would_leave_a_gap_in_a_text():
+    payload = looping(step("one", "set", values={"text": "to {{ to }}"}))
+    [found] = found_in(payload)
+    assert check_payload(apply_edits(payload, found.edits)).valid
+    async with runs() as cluster:
+        statuses = await cluster.compare(payload, found, [{"rows": ROWS}, {"rows": ROWS[1:]}])
+    assert statuses == ["failed", "completed"]
 
 
 NO_PATCH = {
