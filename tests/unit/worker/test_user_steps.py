@@ -324,15 +324,15 @@ def test_version_1_does_not_check_annotations(attempt: FakeAttempt) -> None:
     assert run(line_total, [{"price": "12"}], {"count": 2.0}) == "1212"
 
 
-def warnings(function: Any, data: dict[str, Any], *, level: int = 2, fed: bool = False) -> dict[str, str]:
-    """Return the warnings for a workflow that calls this function, by path within the step's data."""
+def problems(function: Any, data: dict[str, Any], *, level: int = 2, fed: bool = False) -> dict[str, str]:
+    """Return the problems of a workflow that calls this function, by path within the step's data."""
     name = function.__name__
     nodes = [{"id": "n", "type": "number", "data": {"value": 1}}, {"id": "s", "type": name, "data": data}]
     edges = [{"source": "n", "target": "s"}] if fed else []
     payload = json.dumps({"language": level, "nodes": nodes, "edges": edges})
     report = check_payload(payload, {name: adapt(describe(function, name=name))})
-    assert report.valid
-    return {found.path.removeprefix("nodes[1].data"): found.message for found in report.warnings}
+    assert report.warnings == ()
+    return {found.path.removeprefix("nodes[1].data"): found.message for found in report.problems}
 
 
 def add_tax(amount: float, rate: float = 0.19) -> float:
@@ -341,10 +341,10 @@ def add_tax(amount: float, rate: float = 0.19) -> float:
 
 @pytest.mark.parametrize("level", [1, 2])
 def test_validation_names_a_parameter_that_gets_nothing(level: int) -> None:
-    text = "add_tax receives null for 'amount': no edge leads to 's', and its data does not set 'amount'"
-    assert warnings(add_tax, {}, level=level) == {"": text}
-    assert warnings(add_tax, {"amount": 10}, level=level) == {}
-    assert warnings(add_tax, {}, level=level, fed=True) == {}
+    text = "add_tax would receive null for 'amount'; add an edge to 's', or set 'amount' in its data"
+    assert problems(add_tax, {}, level=level) == {"": text}
+    assert problems(add_tax, {"amount": 10}, level=level) == {}
+    assert problems(add_tax, {}, level=level, fed=True) == {}
 
 
 def test_validation_says_nothing_of_a_first_parameter_that_needs_nothing() -> None:
@@ -354,19 +354,18 @@ def test_validation_says_nothing_of_a_first_parameter_that_needs_nothing() -> No
 
     def all_of(inputs: Any) -> None: ...
 
-    assert [warnings(function, {}) for function in (tick, tock, all_of)] == [{}, {}, {}]
+    assert [problems(function, {}) for function in (tick, tock, all_of)] == [{}, {}, {}]
 
 
 def test_validation_names_fields_that_no_parameter_gets() -> None:
-    found = warnings(add_tax, {"amount": 10, "rat": 0.07, "colour": "red", "label": "l", "_x": 1}, fed=True)
+    found = problems(add_tax, {"amount": 10, "rat": 0.07, "colour": "red", "label": "l", "_x": 1}, fed=True)
     assert found == {
         ".amount": transcribed("amount", "add_tax", "'s'"),
         ".rat": transcribed("add_tax", "rat", "rate"),
         ".colour": transcribed("add_tax", "colour"),
     }
-    assert list(warnings(add_tax, {"rat": 1, "colour": "red"}, level=1, fed=True)) == [".rat"], (
-        "the editor's, perhaps"
-    )
+    in_version_1 = problems(add_tax, {"rat": 1, "colour": "red", "label": "l"}, level=1, fed=True)
+    assert list(in_version_1) == [".rat", ".colour"]
 
 
 def test_a_function_that_sees_all_fields_may_have_fields_of_any_name() -> None:
@@ -374,7 +373,7 @@ def test_a_function_that_sees_all_fields_may_have_fields_of_any_name() -> None:
 
     def with_context(_: Any, *, ctx: Any) -> None: ...
 
-    assert [warnings(function, {"colour": 1}) for function in (open_one, with_context)] == [{}, {}]
+    assert [problems(function, {"colour": 1}) for function in (open_one, with_context)] == [{}, {}]
 
 
 def test_a_long_key_costs_nothing_for_each_value_below_it():
