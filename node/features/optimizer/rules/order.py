@@ -16,6 +16,7 @@ from node.features.optimizer.rules._graph import DependencyGraph, new_step, step
 from node.features.optimizer.rules._speedup import estimate_speedup, sum_sql
 from node.features.optimizer.rules.rule import RuleContext, steps_looked_at_max
 from node.features.optimizer.suggestion import AddEdge, DefinitionEdit, DropEdge, RuleFinding
+from node.language.definition import ALWAYS_PORT
 from node.language.v2.plan import ERROR_PORT
 
 lanes_max: Final = 8
@@ -102,7 +103,8 @@ def _edits(graph: DependencyGraph, lanes: Lanes) -> list[DefinitionEdit] | None:
         *split_edits,
         new_step(join_step, "renderer", last),
         *graph.rerouted(onward, join_step),
-        *(AddEdge(lane[-1], join_step) for lane in (lanes[-1], *lanes[:-1])),
+        AddEdge(last, join_step, ALWAYS_PORT if graph.steps[last].type in ("condition", "switch") else ""),
+        *(AddEdge(lane[-1], join_step) for lane in lanes[:-1]),
     ]
     return joined_edits if _preserves_behavior(graph, joined_edits, {join_step: last}) else None
 
