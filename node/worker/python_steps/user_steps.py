@@ -58,6 +58,13 @@ if TYPE_CHECKING:
     from thaiyyal.contract.certificates import StepCertificate
 
 _TYPE_ADVICE: Final = "convert the value, as number() does, or correct the annotation"
+_PLAIN_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
+    "number": (float, int),
+    "string": (str,),
+    "boolean": (bool,),
+}
+_UNCONSTRAINED_KEYS: Final = frozenset({"type", "default", "description", "x-input"})
+"""A value of a plain type needs no validation if its schema has only these keys."""
 _certificates_lock: Final = threading.Lock()
 
 TRACEBACK_LINES_MAX: Final = 40
@@ -210,6 +217,10 @@ def _argument_check(declared: UserStepType, parameters: StepParameters) -> Argum
         for name, schema in parameters.schema["properties"].items()
         if name in signature and signature[name].annotation is not inspect.Parameter.empty
     }
+    plain = {
+        name: _PLAIN_TYPES.get(str(schema.get("type")), ()) if schema.keys() <= _UNCONSTRAINED_KEYS else ()
+        for name, schema in schemas.items()
+    }
 
     def check(inputs: Sequence[Value], data: Mapping[str, Value]) -> None:
         if declared.takes_input == "all":  # Without edges, `call` wraps a single value in a list.
@@ -218,7 +229,9 @@ def _argument_check(declared: UserStepType, parameters: StepParameters) -> Argum
         elif inputs and first:
             data = {**data, first: inputs[0]}
         for name, schema in schemas.items():
-            if name in data and not (data[name] is None and signature[name].default is None):
+            if name not in data or type(data[name]) in plain[name] or not schema:
+                continue
+            if data[name] is not None or signature[name].default is not None:
                 for problem in validate_against_schema(schema, data[name], name):
                     text = f"{declared.name}: {problem.path}: {problem.message}; {_TYPE_ADVICE}"
                     raise StepFailed(text, code="invalid_data", retryable=False, in_doubt=False)
