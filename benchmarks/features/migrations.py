@@ -38,7 +38,7 @@ def order(tax: str) -> Any:
         step("paid", "wait_signal", name="paid", timeout="30d"),
         step("tax", "expression", expression=tax),
     )
-    return flow(*steps, edges="sum>paid paid>tax")
+    return flow(*steps, edges="sum>paid paid.received>tax")
 
 
 def prepare(cluster: Cluster, count: int) -> None:

@@ -19,7 +19,11 @@ from tests.waiting import eventually
 
 def workflow(*steps, **settings):
     nodes = [{"id": f"s{number}", **step} for number, step in enumerate(steps)]
-    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(nodes)]
+    edges = [
+        {"source": a["id"], "target": b["id"]}
+        | ({"sourceHandle": "received"} if a["type"] == "wait_signal" else {})
+        for a, b in pairwise(nodes)
+    ]
     return {"language": 2, "nodes": nodes, "edges": edges, **settings}
 
 
