@@ -4,6 +4,7 @@ client error.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping
 from functools import partial
 
@@ -26,6 +27,8 @@ from node.language.runtime.input_digest import edge_input_usage_by_step
 from node.language.steps.base import Settings, StepType
 from node.language.values import Value
 from node.values.input_binding import InputBinder
+
+log = logging.getLogger(__name__)
 
 
 def language_compiler(
@@ -63,11 +66,24 @@ def language_compiler(
             definition.required_labels,
             python_steps(plan),
             edge_input_usage_by_step(plan),
-            tuple(Problem(each.path, each.message) for each in find_mistakes(plan)),
-            tuple(Problem(each.path, each.message, "warning") for each in lint_workflow(plan)),
+            *_findings(plan),
         )
 
     return compile_payload
+
+
+def _findings(plan: Plan) -> tuple[tuple[Problem, ...], tuple[Problem, ...]]:
+    """Return the mistakes and the warnings. A bug in a check refuses a new definition, but never stops a stored one."""
+    try:
+        return (
+            tuple(Problem(each.path, each.message) for each in find_mistakes(plan)),
+            tuple(Problem(each.path, each.message, "warning") for each in lint_workflow(plan)),
+        )
+    except Exception:
+        log.exception("could not check a workflow for mistakes")
+        return (
+            Problem("nodes", "the check for mistakes failed; report this bug, with the leader's log"),
+        ), ()
 
 
 def _binder(definition: Definition) -> InputBinder:

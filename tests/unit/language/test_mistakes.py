@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from node.coordinator import compiler
 from node.coordinator.payload_validation import check_payload
 from node.language.steps.base import StepParameters, StepType
 from tests.conformance.cases import load_family, missing_reason
@@ -308,6 +309,12 @@ RIGHT = {
 @pytest.mark.parametrize("case", RIGHT)
 def test_a_similar_workflow_without_a_mistake_is_valid(case):
     assert report_of(RIGHT[case]).problems == ()
+
+
+def test_a_bug_in_a_check_does_not_prevent_compiling_a_stored_version(monkeypatch):
+    monkeypatch.setattr(compiler, "find_mistakes", lambda plan: {}["bug"])
+    compiled = compiler.language_compiler()(json.dumps(flow([A])).encode())
+    assert (compiled.control.step_ids, len(compiled.mistakes)) == (("a",), 1)
 
 
 @pytest.mark.skipif(bool(missing_reason("examples")), reason="the original engine's examples are not here")
