@@ -113,7 +113,7 @@ async def test_a_payload_as_deep_as_the_limit_is_taken_and_deeper_ones_are_refus
 ) -> None:
     def deep(levels: int) -> bytes:
         value = b"[" * levels + b"]" * levels
-        return b'{"workflow":{"nodes":[],"extra":' + value + b"}}"
+        return b'{"workflow":{"nodes":[],"_extra":' + value + b"}}"
 
     async with login.session(base_url=served.address, headers={"Content-Type": "application/json"}) as http:
         for levels, status in ((90, 202), (150, 400), (100_000, 400), (1_000_000, 400)):

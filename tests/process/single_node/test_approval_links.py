@@ -272,7 +272,10 @@ def test_a_link_expires_with_its_approval(process: NodeProcess, client: SyncClie
 def test_an_approval_without_the_link_option_shows_and_accepts_nothing(
     process: NodeProcess, client: SyncClient
 ) -> None:
-    waiting = start_approval(client, 'link("approval:boss")', link=None, approvers=None)
+    # Validation would refuse this link if its name were not computed.
+    waiting = start_approval(
+        client, "link(inputs.name)", inputs={"name": "approval:boss"}, link=None, approvers=None
+    )
     page = page_of(process, waiting.address)
     assert (page.words, "Refund" in page.text) == (transcribed(), False)
     assert send(process, waiting.address, b'{"choice": "refund"}', **JSON).status == 403
@@ -318,6 +321,7 @@ def test_a_retried_approval_accepts_the_same_decision_again(process: NodeProcess
     fails = {"id": "fails", "type": "expression", "data": {"expression": "input.missing.field + 1"}}
     steps = [made('link("boss")'), {"id": "boss", "type": "approval", "data": BOSS}, fails]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in (steps[:2], steps[1:])]
+    edges[1]["sourceHandle"] = "refund"
     id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
     address = eventually(lambda: client.get(id).node_results.get("made"), what="it has a link")
 

@@ -163,7 +163,7 @@ def test_a_decision_counts_once_across_a_failover(cluster: Cluster, tokens: dict
             {"id": "boss", "type": "approval", "data": {"approvers": ["ann"]}},
             {"id": "board", "type": "approval", "data": {"approvers": ["ann"], "name": NAME}},
         ],
-        "edges": [{"source": "boss", "target": "board"}],
+        "edges": [{"source": "boss", "sourceHandle": "approved", "target": "board"}],
     }
     with cluster.client() as client:
         id = waiting(client, twice)

@@ -244,7 +244,7 @@ def test_a_full_disk_refuses_starts_with_507_loses_nothing_and_recovers(
             refused = None
             for _ in range(5000):
                 try:
-                    started = client.start({**NUMBER, "padding": "x" * 20_000})
+                    started = client.start({**NUMBER, "_padding": "x" * 20_000})
                 except ApiError as error:
                     refused = error
                     break

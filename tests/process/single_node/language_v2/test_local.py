@@ -86,7 +86,7 @@ def test_bounded_waits_work(tmp_path: Path) -> None:
         step("t", "throttle", requests_per_second=20),
         step("d", "delay", duration="20ms"),
         step("a", "approval", needed=2, not_starter=True, timeout="20ms"),
-        edges="w > t, t > d, d > a",
+        edges="w.timeout > t, t > d, d > a",
     )
     status, execution, err = local(tmp_path, payload)
     assert status == 0, err
