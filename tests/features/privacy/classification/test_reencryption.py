@@ -63,8 +63,8 @@ def run_everything(node: EmbeddedNode) -> list[str]:
         step("body", "expression", expression="inputs.who"),
         step("last", "expression", expression="item == 1 ? input : number(input)"),
         step("late", "wait_signal", name="late"),
-        edges="hello>echo echo>keep keep>note note>say say>child child>boss boss>wrong wrong>each>error "
-        "each>body>item body>last each>late>done",
+        edges="hello>echo echo>keep keep>note note>say say>child child>boss boss>wrong>approved "
+        "wrong>each>error each>body>item body>last each>late>done",
     )
     id = run(node, "all", 0, who=WHO, big=WHO + "." * 100_000, amount=40)["id"]
     node.request("POST", f"/v1/executions/{id}/signals/late", {"payload": WHO})
@@ -147,13 +147,15 @@ def test_a_retry_continues_a_while_loop_with_its_value(served: EmbeddedNode, tmp
 
 
 def test_a_loop_value_is_encrypted_when_its_data_class_is_created_after_the_execution(
-    served: EmbeddedNode,
+    served: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     each, body = (
         step("each", "for_each", items="{{ [1] }}"),
         step("pay", "expression", "wages", expression="7"),
     )
-    register(served, "wages", each, body, edges="each>pay>item")
+    with monkeypatch.context() as older:  # Release 0.23.0 stored versions that name an unknown class.
+        older.setattr("node.features.privacy.protection.guard.check_classes_exist", lambda *_: None)
+        register(served, "wages", each, body, edges="each>pay>item")
     with served.client() as client:
         client.marks.put("wages", subjects=["inputs.who"])
         path, viewer = f"/v1/executions/{run(served, 'wages', who='eve')['id']}", person(served, "viewer")
