@@ -31,6 +31,7 @@ from node.coordinator.state.tables import encode
 from node.features import schema
 from node.features.importers.converters.report import ImportResult
 from node.language import codec
+from node.language.analysis.mistakes import find_mistakes
 from node.language.errors import StepFailed
 from node.language.loading import loader
 from node.language.messages import SegmentResult, StepError, Task
@@ -133,6 +134,7 @@ def _language_steps() -> dict[str, StepType]:
 
 def _built(text: str, registry: Mapping[str, StepType]) -> tuple[CompiledDefinition, Plan]:
     plan = compile_plan(loader.load(text, registry=registry), _SETTINGS)
+    assert not (mistakes := find_mistakes(plan)), f"registration would refuse it: {mistakes}"
     compiled = language_compiler(registry, _SETTINGS)(text.encode())
     return replace(compiled, control=plan.control(), control_bytes=encode(plan.control())), plan
 

@@ -54,6 +54,7 @@ PAY = step("pay", "http", method="POST", url="https://shop.example/refunds")
 GET = step("get", "http", url="https://shop.example/order")
 CHECK = step("check", "condition", condition="1 > 2")
 FILTER = step("some", "filter", condition="item > 5")
+BOTH = step("both", "expression", expression="node.get ?? 0")
 BOSS = step("boss", "approval")
 SIZE = step("size", "switch", cases=[{"when": "1 > 2", "output_path": "big"}, {"is_default": True}])
 SUM = step("sum", "operation", op="add")
@@ -252,6 +253,12 @@ def test_a_python_step_without_an_edge_needs_its_first_argument_unless_null_is_e
 RIGHT = {
     "price in dollars": flow([step("l", "log", message="${{ inputs.amount }} for node.js")]),
     "always": flow([BOSS, PAY], "boss:always pay"),
+    "both branches meet a parallel step": flow(
+        [GET, CHECK, PAY, BOTH], "check:true pay", "pay both", "check:false both", "get both"
+    ),
+    "decision about the failure of a later step": flow(
+        [BOSS, GET, CHECK, BOTH], "boss:approved get", "get:error check", "check:true both", "get both"
+    ),
     "signal without timeout": flow([step("paid", "wait_signal", name="paid"), A], "paid a"),
     "error port and unnamed port": flow([GET, A, B], "get a", "get:error b"),
     "after a loop": flow([step("each", "for_each", items=[1]), A, B], "each:item a", "each b"),

@@ -40,9 +40,12 @@ def check_bypassed_decisions(plan: Plan) -> Iterator[ValidationIssue]:
 
 
 def _bypasses(steps: Mapping[str, StepPlan], edges: tuple[_Edge, ...]) -> Iterator[tuple[str, str, str]]:
+    leading = {each for edge in edges for each in (edge, *_chain(steps, edge[0]))}
     for source, port in edges:
         if port in (None, ERROR_PORT) or steps[source].type not in _DECIDING_TYPES:
             continue
+        if steps[source].type == "condition" and {(source, "true"), (source, "false")} <= leading:
+            continue  # The branches meet again here, so the step is meant to run in both cases.
         followed = _chain(steps, source)
         # A decision that handles a failure replaces the edges that follow the failed step's success.
         first = steps.get(followed[-1][0] if followed else source)
@@ -70,10 +73,10 @@ def _is_implied(steps: Mapping[str, StepPlan], edge: _Edge, followed: list[_Edge
     for source, port in (edge, *_chain(steps, edge[0])):
         if (source, port) in followed or (port is None and source in succeeded):
             return True
-        if port is not None or source not in steps:
+        if port is not None or source not in steps or (source, ERROR_PORT) in followed:
             return False
         if not steps[source].sources:
-            return (source, ERROR_PORT) not in followed
+            return True
     return False
 
 
