@@ -39,7 +39,7 @@ PLANTED = {
         edges=[("each", "one", "item")],
     ),
     "batch-steps": flow(
-        *(formula(f"s{at}", "(input ?? inputs.n) + 1", {"timeout_s": 9}) for at in range(40))
+        *(formula(f"s{at}", "input + 1" if at else "inputs.n + 1", {"timeout_s": 9}) for at in range(40))
     ),
     "placement": flow(step("render", "grind")),
     "sizes": flow(step("train", "grind", {"resources": {"cpu": 1, "memory": "1GiB"}}, mib=30)),
