@@ -360,6 +360,7 @@ LISTS = [
     "/v1/calendars/days",
     "/v1/workflows",
     "/v1/workflows?limit=1",
+    "/v1/workflows:problems",
     "/v1/workflows:from-templates",
     "/v1/workflows:from-templates?limit=1",
     "/api/v1/workflow/list",
