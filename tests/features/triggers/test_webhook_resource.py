@@ -49,7 +49,10 @@ def respond(**data: Any) -> dict[str, Any]:
 def workflow(cluster: Cluster, *steps: dict[str, Any], **more: Any) -> str:
     """Register a chain of steps, whose ids are s0, s1 and so on."""
     id, nodes = f"flow-{next(_numbers)}", [{"id": f"s{at}", **step} for at, step in enumerate(steps)]
-    edges = [{"source": f"s{at}", "target": f"s{at + 1}"} for at in range(len(steps) - 1)]
+    edges = [
+        {"source": f"s{at}", "target": f"s{at + 1}", "sourceHandle": "approved" if step == APPROVAL else None}
+        for at, step in enumerate(steps[:-1])
+    ]
     definition = {"language": 2, "nodes": nodes, "edges": edges, **more}
     admin_json(cluster, "POST", "/v1/workflows", {"id": id, "workflow": definition})
     return id
