@@ -122,7 +122,7 @@ VALUES: Final[Mapping[str, StepTypeDoc]] = {
                 False,
             ),
         },
-        begins={"schema": {"type": "object"}},
+        begins={"schema": {"type": "object"}, "strict": True},
     ),
     "extract": StepTypeDoc(
         "Extracts one or more fields from an object.",

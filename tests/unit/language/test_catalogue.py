@@ -11,6 +11,7 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
+from node.coordinator.payload_validation import check_payload
 from node.language import codec
 from node.language.catalogue.functions import describe_functions
 from node.language.catalogue.steps import ENTRIES, GROUPS, describe_builtin_types
@@ -131,6 +132,26 @@ async def test_a_new_step_runs_with_its_initial_data_unless_it_needs_a_target() 
             if (name, level) == ("for_each", 2):
                 data = {"items": [1], **data}
             assert (await run_example(name, level, data)).error is None, (name, level)
+
+
+def test_a_new_step_is_accepted_before_a_write_unless_it_needs_a_target_or_other_edges() -> None:
+    refused = set()
+    for kind in describe_builtin_types():
+        if 2 not in kind["levels"]:
+            continue
+        port = "default" if kind["ports"] is None else next(iter(kind["ports"]), None)
+        nodes = [
+            {"id": "first", "type": "expression", "data": {"expression": "inputs.order"}},
+            {"id": "new", "type": kind["name"], "data": kind["begins"]},
+            {"id": "send", "type": "http", "data": {"method": "POST", "url": "https://shop.example/"}},
+        ]
+        edges = [
+            {"source": "first", "target": "new"},
+            {"source": "new", "target": "send", "sourceHandle": port},
+        ]
+        if not check_payload(json.dumps({"language": 2, "nodes": nodes, "edges": edges})).valid:
+            refused.add(kind["name"])
+    assert refused == {"task", "sub_workflow", "code", "race", "restart"}
 
 
 def test_exactly_the_existing_fields_are_documented() -> None:
