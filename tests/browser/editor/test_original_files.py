@@ -18,7 +18,7 @@ import pytest
 
 from tests.browser.conftest import Scene
 from tests.browser.editor.test_canvas import downloaded, open_file, step
-from tests.conformance.cases import Case, load_family, missing_reason
+from tests.conformance.cases import Case, fill_in, load_family, missing_reason
 from tests.conformance.local import LocalRunner
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
@@ -32,6 +32,8 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(MISSING is not None, 
 
 NEW = "renderer"
 """The type of the added step, which passes its input through."""
+SERVER = "recorded.invalid"
+"""Replaces the placeholder of a recording's server, which the editor would take for a template."""
 
 
 def last_of(case: Case) -> str:
@@ -90,6 +92,7 @@ async def differences(case: Case, saved: dict[str, Any]) -> list[str]:
     if recorded["ok"]:
         results = recorded["node_results"]
         recorded["node_results"] = results | {saved["nodes"][-1]["id"]: results[last_of(case)]}
+    saved = json.loads(json.dumps(saved).replace(SERVER, "{{server_addr}}"))
     runner = LocalRunner("segments")
     try:
         return await runner.run(replace(case, workflow=saved, expect=recorded))
@@ -102,7 +105,9 @@ def test_an_example_with_an_added_step_is_otherwise_unchanged_and_gives_its_reco
     editor: Page, studio: Scene, part: int
 ) -> None:
     with ThreadPoolExecutor(1) as beside:  # Playwright owns this thread's event loop
-        for number, case in enumerate(load_family("examples")[part::PARTS]):
+        for number, example in enumerate(load_family("examples")[part::PARTS]):
+            text = fill_in(json.dumps(example.workflow), f"http://{SERVER}")
+            case = replace(example, workflow=json.loads(text))
             saved = add_step_and_save(editor, studio, case, f"original-{part}-{number}")
             check_preserved(case, saved)
             assert not beside.submit(asyncio.run, differences(case, saved)).result(), case.id
