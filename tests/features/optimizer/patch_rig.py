@@ -23,6 +23,11 @@ def stored(payload):
     return {"control": compiled.control, "takes": dict(compiled.takes)}
 
 
+def mistakes_in(payload):
+    """Return the reasons why registration would refuse the definition."""
+    return language_compiler({**LEVEL1, **TYPES})(payload).mistakes
+
+
 def get(id, path="", policy=None, **data):
     step = {"id": id, "type": "http", "data": {"url": f"http://localhost/{id}/{path}", **data}}
     return step | ({"policy": policy} if policy else {})
@@ -78,8 +83,9 @@ class Runs:
         return view.status, output(view), writes
 
     async def compare(self, payload, found, all_inputs):
-        """Assert that the patched workflow gives the same results as the original, and return the statuses."""
+        """Assert that the patch adds no mistake and changes no result, and return the statuses."""
         after, statuses = apply_edits(payload, found.edits), []
+        assert len(mistakes_in(after)) <= len(mistakes_in(payload)), mistakes_in(after)
         for inputs in all_inputs:
             was = await self.result(payload, inputs)
             assert await self.result(after, inputs) == was, (inputs, after.decode())

@@ -216,6 +216,7 @@ def _edits(workflow: str, graph: DependencyGraph, step: OutlineStep) -> list[Def
     branches = f"node.{get}.value : node[{json.dumps(last, ensure_ascii=False)}]"
     edits: list[DefinitionEdit] = [
         *references,
+        *_drop_input_field(graph, step),
         new_step(value, "expression", last, expression=f"(node.{get}.found ?? false) ? {branches}"),
         new_step(keep, "cache", last, cache_op="set", cache_key=f"{{{{ node.{get}.key }}}}", ttl=_TTL),
         *([new_step(given, "expression", step.id, expression=input_expression)] if input_expression else []),
@@ -301,6 +302,13 @@ def _input_expression(graph: DependencyGraph, step: OutlineStep) -> str | None:
     is_alone = names <= {"inputs", "context", "variables"}  # Otherwise it would see itself as `input`.
     has_secrets = any(each.secrets for each in graph.expressions(step.id))
     return as_expression(fields[takes.field]) if is_alone and not has_secrets else None
+
+
+def _drop_input_field(graph: DependencyGraph, step: OutlineStep) -> Iterator[DefinitionEdit]:
+    """Remove the field that holds a function's first argument, because the patch passes it along an edge."""
+    if (takes := graph.takes.get(step.id)) and takes.field and not graph.incoming[step.id]:
+        parent = ("data", "args") if step.type == "task" else ("data",)
+        yield SetField(step.id, (*parent, takes.field), "")
 
 
 def _redirect_references(graph: DependencyGraph, old: str, new: str) -> list[DefinitionEdit] | None:

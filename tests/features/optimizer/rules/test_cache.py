@@ -87,6 +87,9 @@ SAME = {
     ),
     "a Python step behind an edge": flow(SKU, step("quote", "price_of"), USE),
     "a Python step whose input is a field": flow(step("quote", "price_of", sku="of {{ inputs.sku }}"), USE),
+    "a task whose input is an argument": flow(
+        step("quote", "task", step="price_of", args={"sku": "{{ inputs.sku }}"}), USE
+    ),
     "a task that takes no input": flow(
         formula("n", "inputs.n"), step("quote", "task", step="rate_of", args={"of": "{{ inputs.sku }}"}), USE
     ),
