@@ -15,6 +15,7 @@ from cli.ui.output import abbreviate_list, note, one_line, out_console, plain_ta
 from cli.workflows.findings import SourceFile
 from thaiyyal import files
 from thaiyyal.api.editor.test_runs import SampleVerdict, parse_verdict
+from thaiyyal.client import Client
 
 _STEPS_SHOWN: Final = 60
 
@@ -30,6 +31,16 @@ def with_inputs(sample: dict[str, Any], inputs: Mapping[str, Any] | None) -> dic
     if not inputs or not isinstance(sample.get("inputs"), dict | None):
         return sample
     return sample | {"inputs": {**(sample.get("inputs") or {}), **inputs}}
+
+
+async def check_on_node(client: Client, origin: SourceFile, text: str) -> None:
+    """End the command if the workflow has a mistake, which a test run accepts, and otherwise print its warnings."""
+    report = await client.validate(text)
+    if not report["steps_total"] or any(each["code"] == "unknown_step_type" for each in report["problems"]):
+        return  # A mocked step need not be installed, and the run reports any other reason for not loading.
+    if report["problems"]:
+        raise origin.error((each["path"], each["message"]) for each in report["problems"])
+    origin.print_warnings(f"{each['path']}: {each['message']}" for each in report["warnings"])
 
 
 def run_sample_locally(

@@ -202,7 +202,13 @@ def command(
             )
         if modules and not local:
             raise click.UsageError("--load requires --local; for a node, pass it to `start`")
-        from cli.editor.sample_runs import finish_test_run, read_sample_file, run_sample_locally, with_inputs
+        from cli.editor.sample_runs import (
+            check_on_node,
+            finish_test_run,
+            read_sample_file,
+            run_sample_locally,
+            with_inputs,
+        )
 
         sample = with_inputs(read_sample_file(sample_file), inputs)
         if local and text is None:
@@ -212,12 +218,7 @@ def command(
             if workflow_id is None:
                 assert origin is not None
                 assert text is not None
-                report = await client.validate(
-                    text
-                )  # A test run also accepts the mistakes of stored versions.
-                if report["problems"]:
-                    raise origin.error((each["path"], each["message"]) for each in report["problems"])
-                origin.print_warnings(f"{each['path']}: {each['message']}" for each in report["warnings"])
+                await check_on_node(client, origin, text)
                 return await client.test_runs.on_sample(text, sample)
             registered = await client.get_workflow(workflow_id, version=version)
             given = with_inputs(sample, apply_declared_types(pairs, registered.payload))

@@ -20,6 +20,7 @@ from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.sample_runs.local import run_sample
 from tests.features.editor.test_runs.conftest import EditorClient
 from tests.features.editor.test_runs.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
+from tests.support.nodes.embedded_node import run_cli
 from tests.support.nodes.node_process import ROOT
 from tests.support.servers.ledger import Ledger
 from tests.transcripts import transcribed
@@ -56,6 +57,26 @@ def test_no_workflow_can_make_a_test_run_send_a_request(bench: EditorClient, sin
     assert sink.attempts == []
     bench.run(sender)
     assert len(sink.attempts) == 1  # The sink does record a real request.
+
+
+@pytest.mark.parametrize("language", [1, 2])
+def test_the_command_runs_a_mocked_step_of_an_integration_that_the_node_lacks(
+    bench: EditorClient, tmp_path: Path, language: int
+) -> None:
+    workflow = flow(step("read", "postgres.query", connection="db", sql="select 1")) | {"language": language}
+    (file := tmp_path / "read.json").write_text(json.dumps(workflow))
+    (sample := tmp_path / "sample.json").write_text('{"results": {"read": 1}, "expect": 1}')
+    done = run_cli("run", str(file), "--samples", str(sample), node=bench.node)
+    assert done.returncode == 0, done.stderr
+
+
+def test_the_command_refuses_a_workflow_with_a_mistake(bench: EditorClient, tmp_path: Path) -> None:
+    (file := tmp_path / "pay.json").write_text(
+        json.dumps(flow(step("boss", "approval"), post("pay"), edges="boss>pay"))
+    )
+    (sample := tmp_path / "sample.json").write_text('{"results": {"boss": {"approved": true}, "pay": 1}}')
+    done = run_cli("run", str(file), "--samples", str(sample), node=bench.node)
+    assert (done.returncode, "edges[0]" in done.stderr) == (1, True)
 
 
 def test_the_pure_python_steps_of_the_node_run(bench: EditorClient) -> None:
