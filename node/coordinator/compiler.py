@@ -80,7 +80,7 @@ def _findings(plan: Plan) -> tuple[tuple[Problem, ...], tuple[Problem, ...]]:
             tuple(Problem(each.path, each.message, "warning") for each in lint_workflow(plan)),
         )
     except Exception:
-        log.exception("could not check a workflow for mistakes")
+        log.exception("could not check a workflow for mistakes", extra={"event": "workflow.check_failed"})
         return (
             Problem("nodes", "the check for mistakes failed; report this bug, with the leader's log"),
         ), ()
