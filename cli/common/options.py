@@ -278,11 +278,27 @@ cursor_option = click.option(
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 
 
-def confirm(question: str, yes: bool) -> None:
-    """Ask for confirmation, and end the command if it is declined. Without a terminal, `--yes` is required."""
+def can_ask() -> bool:
+    """Return whether a person can answer a prompt: the input is a terminal, and the command has no `--json`."""
+    context = click.get_current_context(silent=True)
+    return os.isatty(0) and not (context is not None and context.params.get("as_json"))
+
+
+def confirm(question: str, yes: bool, *, flag: str = "--yes", word: str = "") -> None:
+    """Return only if the user consents, and otherwise end the command. Every confirmation uses this function.
+
+    `yes` is the value of the option `flag`, which is required if nobody can be asked. With `word`, the user must type
+    that word instead of `y`.
+    """
     if yes:
         return
-    if not os.isatty(0):
-        raise click.UsageError(f"{question} There is no terminal to prompt on; add --yes to confirm.")
-    if not click.confirm(question, err=True):
+    if not can_ask():
+        why = "--json does not prompt" if os.isatty(0) else "There is no terminal to prompt on"
+        raise click.UsageError(f"{question} {why}; add {flag} to confirm.")
+    if word:
+        prompt = f"{question} Type {word} to continue"
+        is_confirmed = click.prompt(prompt, err=True, default="", show_default=False) == word
+    else:
+        is_confirmed = click.confirm(question, err=True)
+    if not is_confirmed:
         raise exits.Stop("cancelled; nothing was changed", exits.NOT_OK)

@@ -13,7 +13,7 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.files import read_object
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option, yes_option
+from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.templates.answers import (
     can_prompt,
     parameter_option,
@@ -165,12 +165,7 @@ def update_command(
         if as_json:
             print_json(update.plan)
         return
-    if not yes and not interactive:
-        raise click.UsageError(
-            f"Update {workflow_id}? There is no terminal to prompt on; add --yes to confirm."
-        )
-    if interactive and not click.confirm(f"Update {workflow_id}?", err=True):
-        raise exits.Stop("cancelled; nothing was changed", exits.NOT_OK)
+    confirm(f"Update {workflow_id}?", yes)
     update.set_up_requirements({name: text for name, text in typed.items() if name not in own})
     result = update.register(TemplateUpdateOptions(despite_samples=despite_samples, stage=hold, force=force))
     _print_result(result, as_json=as_json)

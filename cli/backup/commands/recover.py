@@ -15,7 +15,6 @@ Examples:
 
 from __future__ import annotations
 
-import os
 import shlex
 from pathlib import Path
 from typing import Final
@@ -23,8 +22,7 @@ from typing import Final
 import click
 
 from cli.backup.output import run_or_exit
-from cli.common import exits
-from cli.common.options import json_option, partition_option, yes_option
+from cli.common.options import confirm, json_option, partition_option, yes_option
 from cli.ui.output import note, print_json
 
 PARENT = "cluster"
@@ -92,13 +90,5 @@ def _recover_partition(data_dir: Path, name: str, *, keep_tokens: bool, yes: boo
 
 
 def _confirm(yes: bool) -> None:
-    if not yes:
-        note("")
-        note("Continue only if the other voters are permanently lost. If you can start one, do that instead.")
-        if not os.isatty(0):
-            raise click.UsageError("There is no terminal to prompt on; add --yes to confirm.")
-        if (
-            click.prompt(f"Type {_CONFIRMATION_WORD} to continue", err=True, default="", show_default=False)
-            != _CONFIRMATION_WORD
-        ):
-            raise exits.Stop("nothing was changed", exits.NOT_OK)
+    question = "Are the other voters permanently lost? If you can start one, do that instead."
+    confirm(question, yes, word=_CONFIRMATION_WORD)
