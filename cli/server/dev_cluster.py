@@ -40,6 +40,7 @@ from cli.ui.wait_notices import waiting_for
 from node.addresses import format_address, is_wildcard, port_is_free
 from node.site_file import load_site
 from node.sites import NO_SITE, Site
+from raft.files import DataDirectoryLocked, DirectoryLock
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError
 
@@ -152,6 +153,17 @@ def assign_regions(children: Sequence[DevNode], regions: Sequence[str], witness:
         child.site = Site(region)
 
 
+def running_nodes(directory: Path) -> list[str]:
+    """Return the name and pid of each node that uses a data directory in `directory`, whoever started it."""
+    running = []
+    for lock in sorted(directory.glob("*/lock")):
+        try:
+            DirectoryLock(lock.parent).release()
+        except DataDirectoryLocked as error:
+            running.append(f"{lock.parent.name} (pid {error.holder})")
+    return running
+
+
 def _free_ports(taken: set[int], base: int) -> DevNodePorts:
     """Return the first free pair of adjacent ports, trying `base`, `base + 10`, and so on.
 
@@ -196,6 +208,7 @@ class DevCluster:
         self._stop = asyncio.Event()
         self._signals = 0
         self._survived = 0  # The fault tolerance that was last reported.
+        self.all_nodes_exited = False  # True if that ended the run, not Ctrl-C or a failed start.
 
     async def run(self) -> int:
         """Run until Ctrl-C, SIGTERM or the exit of the last node, and return the exit status."""
@@ -239,8 +252,9 @@ class DevCluster:
             if not serving.cancelled():
                 serving.result()
             if ended and not self._stop.is_set():
+                self.all_nodes_exited = True
                 log = self._children[0].log
-                note(f"No node is running any more. The end of {log}:\n{log_tail(log)}")
+                note(f"All nodes that `dev` started have exited. The end of {log}:\n{log_tail(log)}")
                 return exits.CANNOT_START
             return exits.OK
         except _NodeEnded as error:

@@ -25,6 +25,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +35,7 @@ from cli.common import exits
 from cli.project.dev_lock import dev_lock
 from cli.project.layout import find_project
 from cli.project.master_key import create_state_folder
-from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes, nodes_max
+from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes, nodes_max, running_nodes
 from cli.server.dev_options import forwarded_options, node_values, start_arguments
 from cli.server.init_process import fork_if_pid_1
 from cli.server.region_options import read_region
@@ -107,9 +108,9 @@ def command(
     host, port = parse_address(values.pop("api", "127.0.0.1:7410"))
     fork_if_pid_1()
     with ExitStack() as stack:
-        directory = stack.enter_context(
-            _data_directory(values.pop("data_dir", None), keep, quiet=bool(project))
-        )
+        chosen = values.pop("data_dir", None)
+        data = _DataDirectory(Path(chosen or tempfile.mkdtemp(prefix="thaiyyal-dev-")), keep or bool(chosen))
+        directory = stack.enter_context(_using(data, quiet=bool(project)))
         if project is not None:
             from cli.server.dev_project import ProjectCluster, ensure_master_key
 
@@ -136,6 +137,7 @@ def command(
                 project, children, workers, options, for_steps=for_steps, verbose=verbose
             )
         status = asyncio.run(cluster.run())
+        data.is_retained |= cluster.all_nodes_exited  # The user may want to start them again.
     if status:
         raise SystemExit(status)
 
@@ -152,10 +154,19 @@ def _check_roles(nodes: int, workers: int, regions: list[str], witness: str) -> 
         raise click.UsageError("at least one node must be a voter, so --workers must be less than --nodes")
 
 
+@dataclass(slots=True)
+class _DataDirectory:
+    path: Path
+    is_retained: bool
+
+
 @contextmanager
-def _data_directory(chosen: str | Path | None, keep: bool, *, quiet: bool) -> Iterator[Path]:
-    """Yield the chosen directory or a temporary one, and turn errors with its files into `exits.Stop`."""
-    directory = Path(chosen or tempfile.mkdtemp(prefix="thaiyyal-dev-"))
+def _using(data: _DataDirectory, *, quiet: bool) -> Iterator[Path]:
+    """Yield the directory, and turn errors with its files into `exits.Stop`.
+
+    At the end, the directory is deleted unless it is retained or a node still uses it.
+    """
+    directory = data.path
     try:
         yield directory
     except SiteDamaged as error:
@@ -167,7 +178,10 @@ def _data_directory(chosen: str | Path | None, keep: bool, *, quiet: bool) -> It
             f"{error.filename or directory}: {error.strerror or error}", exits.CANNOT_START
         ) from None
     finally:
-        if chosen is None and not keep:
+        if not data.is_retained and (running := running_nodes(directory)):
+            note(f"These nodes were started by another command, and are still running: {', '.join(running)}")
+            data.is_retained = True
+        if not data.is_retained:
             shutil.rmtree(directory, ignore_errors=True)
         elif not quiet:
             note(f"The data and logs are in {directory}")

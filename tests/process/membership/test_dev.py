@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -134,6 +135,44 @@ def test_a_temporary_cluster_leaves_nothing_behind(tmp_path: Path) -> None:
         process.terminate()
         assert process.wait(60) == 0
     assert [path.name for path in tmp_path.iterdir()] == ["out"]
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("ending", ["ctrl-c", "last node killed"])
+def test_a_temporary_cluster_leaves_the_data_of_a_node_that_was_restarted_by_hand(tmp_path, ending) -> None:
+    printed = tmp_path / "out"
+    with printed.open("wb") as out:
+        process = subprocess.Popen(
+            [COMMAND, "dev", "--nodes", "2", "--api-port", BASE], cwd=ROOT, stdout=out, stderr=out,
+            env={**os.environ, "TMPDIR": str(tmp_path)}, start_new_session=True,
+        )  # fmt: skip
+    restarted = None
+
+    def wait_for(pattern):
+        return wait_for_process(
+            process, lambda: re.search(pattern, printed.read_text()), log=printed.read_text, what=pattern
+        )[1]
+
+    try:
+        os.kill(int(wait_for(r"kill -9 (\d+) ")), signal.SIGKILL)
+        arguments = shlex.split(wait_for(r"\n  thaiyyal-node (start .*)\n"))
+        [data] = tmp_path.glob("thaiyyal-dev-*")
+        restarted = subprocess.Popen([COMMAND, *arguments], cwd=ROOT, stderr=subprocess.DEVNULL)
+        eventually(lambda: (data / "n2/lock").read_text().strip() == str(restarted.pid))
+        if ending == "ctrl-c":
+            process.send_signal(signal.SIGINT)
+        else:
+            os.kill(int((data / "n1/lock").read_text()), signal.SIGKILL)
+        process.wait(60)
+        assert restarted.poll() is None
+        assert (data / "n1/lock").exists()
+        assert (data / "n2/lock").exists()
+        assert f"The data and logs are in {data}" in printed.read_text()
+        assert (f"n2 (pid {restarted.pid})" in printed.read_text()) is (ending == "ctrl-c")
+    finally:
+        for each in filter(None, (process, restarted)):
+            each.kill()
+            each.wait(10)
 
 
 @pytest.mark.timeout(180)
