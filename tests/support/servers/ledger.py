@@ -142,7 +142,9 @@ class Ledger:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(behaviour.delay_s):
                     await self._closing.wait()
-        return web.json_response({"receipt": number, "body": body}, status=behaviour.status)
+        # Step results and errors contain the response headers, and tests compare those of different runs.
+        headers = {"Date": "Thu, 01 Jan 2026 00:00:00 GMT"}
+        return web.json_response({"receipt": number, "body": body}, status=behaviour.status, headers=headers)
 
     async def _serve(self, host: str, opened: threading.Event, ended: asyncio.Event) -> None:
         self._loop = asyncio.get_running_loop()
