@@ -274,6 +274,7 @@ class _TaskRun:
             retryable=found.retryable,
             type=found.type,
             retry_after_s=found.retry_after_s,
+            in_doubt=found.in_doubt,
         )
 
     def _value(self, name: str, result: Any) -> Value:

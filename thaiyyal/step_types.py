@@ -33,6 +33,7 @@ from __future__ import annotations
 import inspect
 import math
 import re
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -57,9 +58,15 @@ class StepFailed(Exception):
     Retry rules match on `code`. `retryable=False` fails the step immediately, regardless of its retry policy.
     `retry_after_s` is the minimum delay before the next attempt, such as the `Retry-After` of a rate limit. It does not
     add attempts, so the step still needs a retry policy.
+
+    `no_effect=True` declares that a write has changed nothing, for example because the service refused it. Only then
+    can a manual retry get a new idempotency key. Without it, an error that is raised while another exception is being
+    handled leaves the write in doubt.
     """
 
+    no_effect = False
     _retry_after_s = 0
+    _was_created_in_handler = False
 
     def __init__(
         self,
@@ -68,12 +75,15 @@ class StepFailed(Exception):
         code: str = "step_failed",
         retryable: bool = True,
         retry_after_s: float | None = None,
+        no_effect: bool = False,
     ) -> None:
         super().__init__(message)
         self.message = message
         self.code = code
         self.retryable = retryable
         self.retry_after_s = retry_after_s
+        self.no_effect = no_effect
+        self._was_created_in_handler = sys.exc_info()[1] is not None
 
     @property
     def retry_after_s(self) -> int:
@@ -86,6 +96,17 @@ class StepFailed(Exception):
             given = "NaN" if isinstance(seconds, float) else type(seconds).__name__
             raise TypeError(f"retry_after_s must be a number of seconds or None, not {given}")
         self._retry_after_s = math.ceil(min(max(seconds or 0, 0), _RETRY_AFTER_S_MAX))
+
+
+def reported_doubt(error: StepFailed) -> bool | None:
+    """Return whether the error leaves a write in doubt, or None if its code decides.
+
+    `raise ... from None` makes no difference, because it only hides the handled exception.
+    """
+    if error.no_effect is True:
+        return False
+    is_chained = error.__context__ is not None or error.__cause__ is not None
+    return True if is_chained or error._was_created_in_handler else None
 
 
 class StepContext(Protocol):

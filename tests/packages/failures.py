@@ -13,6 +13,7 @@ from node.language.messages import StepError
 from node.worker.hosts.package_errors import hides_possible_write
 from tests.transcripts import Transcribed
 from thaiyyal import Connection, ConnectionFailed, StepFailed
+from thaiyyal.step_types import reported_doubt
 from thaiyyal.testing import opened
 
 
@@ -27,7 +28,7 @@ def failing(
 
 def is_in_doubt(step_type: str, error: StepFailed) -> bool:
     """Return whether a node considers the write to be in doubt after this error."""
-    in_doubt = hides_possible_write(step_type, error.code, error.message) or None
+    in_doubt = hides_possible_write(step_type, error.code, error.message) or reported_doubt(error)
     return may_have_taken_effect(StepError(error.code, error.message, "it", in_doubt=in_doubt), "it")
 
 

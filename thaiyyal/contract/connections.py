@@ -14,9 +14,10 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}
 
 
 class ConnectionFailed(StepFailed):
-    """Raised if the external system is unreachable or denies access, before the step has sent anything.
+    """Raised if the external system is unreachable or denies access.
 
-    `field` names the connection field to correct, such as `password`. The next step reopens the connection.
+    `field` names the connection field to correct, such as `password`. The next step reopens the connection. A step
+    that has not sent its write yet should pass `no_effect=True`. An error from `Connection.open` does not need it.
     """
 
     def __init__(
@@ -27,8 +28,11 @@ class ConnectionFailed(StepFailed):
         code: str = "connection_failed",
         retryable: bool = True,
         retry_after_s: float | None = None,
+        no_effect: bool = False,
     ) -> None:
-        super().__init__(message, code=code, retryable=retryable, retry_after_s=retry_after_s)
+        super().__init__(
+            message, code=code, retryable=retryable, retry_after_s=retry_after_s, no_effect=no_effect
+        )
         self.field = field
 
 
@@ -160,11 +164,14 @@ async def open_guarded(connection: Connection, guard: Guard | None) -> None:
         for host, port in connection.addresses():
             await connection.reach(host, port)
         await connection.open()
-    except ConnectionFailed:
+    except ConnectionFailed as error:
+        error.no_effect = True  # No step has run yet.
         raise
     except StepFailed as error:
         raise ConnectionFailed(
-            error.message, retryable=error.retryable, retry_after_s=error.retry_after_s
+            error.message, retryable=error.retryable, retry_after_s=error.retry_after_s, no_effect=True
         ) from error
     except (Exception, SystemExit) as error:
-        raise ConnectionFailed(f"{type(error).__name__}: {error}".removesuffix(": ")) from error
+        raise ConnectionFailed(
+            f"{type(error).__name__}: {error}".removesuffix(": "), no_effect=True
+        ) from error

@@ -125,7 +125,9 @@ def _convert_fields(converters: Mapping[str, Converter], fields: Mapping[str, An
             if converted.get(name) is not None:
                 converted[name] = convert(converted[name])
         except (TypeError, ValueError, ArithmeticError, AttributeError, StepFailed) as error:
-            raise StepFailed(f"{name}: {error}", code="invalid_data", retryable=False) from None
+            raise StepFailed(
+                f"{name}: {error}", code="invalid_data", retryable=False, no_effect=True
+            ) from None
     return converted
 
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 from thaiyyal.contract.connections import ConnectionFailed
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
-from thaiyyal.step_types import StepFailed
+from thaiyyal.step_types import StepFailed, reported_doubt
 
 _BUFFER_BYTES_MAX: Final = 256 * 1024
 _MESSAGE_CHARS_MAX: Final = 16_384
@@ -110,7 +110,11 @@ def pack_failure(error: BaseException) -> bytes:
     kind = type(error).__name__
     if isinstance(error, StepFailed):
         found = Failure(
-            str(error.message), str(error.code), bool(error.retryable), retry_after_s=error.retry_after_s
+            str(error.message),
+            str(error.code),
+            bool(error.retryable),
+            retry_after_s=error.retry_after_s,
+            in_doubt=reported_doubt(error),
         )
         if isinstance(error, ConnectionFailed):
             found = found._replace(type=ConnectionFailed.__name__, field=str(error.field))

@@ -95,7 +95,9 @@ class SharedConnection:
             async with asyncio.timeout(open_s_max):
                 await open_guarded(connection, self)
         except TimeoutError:
-            raise ConnectionFailed(f"the connection did not open within {open_s_max:g} s") from None
+            raise ConnectionFailed(
+                f"the connection did not open within {open_s_max:g} s", no_effect=True
+            ) from None
         return connection
 
     def _report_open_result(self, task: asyncio.Task[Connection]) -> None:

@@ -74,6 +74,7 @@ class Failure(NamedTuple):
     type: str = "StepFailed"
     field: str = ""
     retry_after_s: int = 0
+    in_doubt: bool | None = None  # whether a write may have taken effect; None if `code` decides
 
 
 class StepFacts(NamedTuple):

@@ -259,6 +259,7 @@ def _redacted_spawn(spawn: Spawn, redactor: Redactor) -> Spawn:
 def _redacted_error(error: StepError, redactor: Redactor) -> StepError:
     texts = (redactor.text(str(text)) for text in (error.code, error.message, error.type, error.item))
     code, message, kind, item = texts
-    # The coordinator cannot classify a redacted code, which may have been `outcome_unknown`.
-    in_doubt = True if error.in_doubt is None and code != str(error.code) else error.in_doubt
+    # The coordinator cannot classify a redacted code or type. The code may have been `outcome_unknown`.
+    is_redacted = (code, kind) != (str(error.code), str(error.type))
+    in_doubt = True if error.in_doubt is None and is_redacted else error.in_doubt
     return replace(error, code=code, message=message, type=kind, item=item, in_doubt=in_doubt)

@@ -104,7 +104,7 @@ class PackageCalls:
             retryable=failure.retryable,
             type=failure.type,
             retry_after_s=failure.retry_after_s,
-            in_doubt=in_doubt or None,
+            in_doubt=in_doubt or failure.in_doubt,
         )
 
     def receive(self, message: ToCalls) -> None:

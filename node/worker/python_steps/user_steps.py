@@ -51,7 +51,7 @@ from node.worker.runtime.zombie_reaper import exit_if_forked
 from thaiyyal.contract.introspection import describe_step
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
-from thaiyyal.step_types import StepTypeError, UserStepType, registered
+from thaiyyal.step_types import StepTypeError, UserStepType, registered, reported_doubt
 
 if TYPE_CHECKING:
     from node.worker.python_steps.certificates import StepCertificateSet
@@ -308,7 +308,7 @@ def _to_step_failure(error: BaseException) -> StepFailed:
     """Convert a function's exception to the language's error, and write its traceback to the attempt's log."""
     if isinstance(error, UserStepFailed):
         # An error that `ctx` raised is not the step's own report, and the step may have written before it.
-        in_doubt = True if isinstance(error, BrokerRequestFailed) else None
+        in_doubt = True if isinstance(error, BrokerRequestFailed) else reported_doubt(error)
         return StepFailed(
             error.message,
             code=error.code,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from thaiyyal import StepFailed
+from thaiyyal_kit.effects import no_effect
 
 rows_max: Final = 10_000
 result_bytes_max: Final = 8 << 20
@@ -12,7 +13,7 @@ result_bytes_max: Final = 8 << 20
 
 def invalid(text: str) -> StepFailed:
     """Return the error for an invalid field, detected before anything was sent."""
-    return StepFailed(text, code="invalid_data", retryable=False)
+    return no_effect(StepFailed(text, code="invalid_data", retryable=False))
 
 
 def too_large(what: str, advice: str) -> StepFailed:

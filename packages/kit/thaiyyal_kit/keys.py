@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from thaiyyal import ConnectionFailed, StepContext, StepFailed
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.retry_after import retry_after_of, with_retry_after
 from thaiyyal_kit.sockets import writing
 
@@ -29,12 +30,11 @@ def kept_s(keys_days: int) -> int:
 def not_begun(error: StepFailed) -> ConnectionFailed:
     """Wrap a failure that occurred before the idempotency key was looked up.
 
-    The cluster would treat any other error code as proof that no earlier attempt has written, and a redrive would get a
-    new key.
+    This error code lets the automatic retries of an in-doubt write continue.
     """
     # A server can be read-only briefly during a failover.
     is_passing = error.retryable or error.code == "read_only"
-    return ConnectionFailed(f"the write was not started: {error.message}", retryable=is_passing)
+    return no_effect(ConnectionFailed(f"the write was not started: {error.message}", retryable=is_passing))
 
 
 @contextmanager
@@ -51,6 +51,7 @@ def repeating(what: str, ctx: StepContext) -> Iterator[None]:
         if ctx.attempt == 1 or stays or isinstance(error, ConnectionFailed):
             raise
         rejected = ConnectionFailed(f"{what} was not repeated: {error.message}", retryable=error.retryable)
+        rejected.no_effect = getattr(error, "no_effect", False)
         raise with_retry_after(rejected, retry_after_of(error)) from error
 
 

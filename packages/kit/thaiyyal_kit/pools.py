@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Generic, Protocol, TypeVar
 
 from thaiyyal import ConnectionFailed
+from thaiyyal_kit.effects import before_write
 
 # A session that was idle longer is not reused, because a firewall may have dropped it.
 idle_s_max: Final = 50.0
@@ -57,7 +58,8 @@ class Sessions(Generic[_S]):
                 if self._is_current(session) and session.is_alive():
                     return session
                 await self._discard(session)
-            session = await self._connect()
+            with before_write():
+                session = await self._connect()
             self._expires_at[id(session)] = time.monotonic() + age_s_max
             return session
         except BaseException:

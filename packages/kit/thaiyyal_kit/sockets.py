@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal_kit import tls
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.retry_after import retry_after_of, with_retry_after
 
 _T = TypeVar("_T")
@@ -74,11 +75,11 @@ def unreached(host: str, port: int, error: BaseException, *, field: str) -> Conn
     """Return the error for a failed TCP connection, TLS handshake or protocol greeting."""
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return tls.not_trusted(host, cause.verify_message)
+            return no_effect(tls.not_trusted(host, cause.verify_message))
     text = (
         f"{host}, port {port}, was not reached ({reason_of(error)}): check {field}, and that the server runs"
     )
-    return ConnectionFailed(text, field=field)
+    return no_effect(ConnectionFailed(text, field=field))
 
 
 def reason_of(error: BaseException) -> str:

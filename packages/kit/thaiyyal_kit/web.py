@@ -17,6 +17,7 @@ import httpcore2
 
 from thaiyyal import Connection, ConnectionFailed, StepContext, StepFailed
 from thaiyyal_kit.bounds import result_bytes_max
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.retry_after import is_quota_exhausted, requested_delay_s, with_retry_after
 from thaiyyal_kit.sockets import Unanswered, excerpt, first_of, reason_of, unreached
 from thaiyyal_kit.tls import SAID, Tls, context
@@ -145,12 +146,17 @@ class Web:
             case 403 if answer.reports_rate_limit or is_quota_exhausted(answer.headers):
                 return rate_limited(said, answer)
             case 401 | 403:
-                return ConnectionFailed(f"{said}: check {credential}", field=credential, retryable=False)
+                return no_effect(
+                    ConnectionFailed(f"{said}: check {credential}", field=credential, retryable=False)
+                )
             case 404 | 405 | 410:
-                return ConnectionFailed(f"{said}: check url", field="url", retryable=False)
+                return no_effect(ConnectionFailed(f"{said}: check url", field="url", retryable=False))
             case status if status >= 500 or status == 408:
                 return with_retry_after(Unanswered(said), requested_delay_s(answer.headers))
-        return StepFailed(f"{said}: correct the step's fields", code="refused", retryable=False)
+        error = StepFailed(f"{said}: correct the step's fields", code="refused", retryable=False)
+        return (
+            no_effect(error) if 400 <= answer.status < 499 else error
+        )  # A proxy sends 499 after forwarding.
 
 
 def rate_limited(message: str, answer: Answer, default_s: int = 0) -> StepFailed:
@@ -159,7 +165,7 @@ def rate_limited(message: str, answer: Answer, default_s: int = 0) -> StepFailed
     delay_s = requested_delay_s(answer.headers) or default_s
     when = f"in {delay_s} s" if delay_s else "later"
     error = StepFailed(f"{message}: try again {when}, with a retry policy", code="rate_limited")
-    return with_retry_after(error, delay_s)
+    return with_retry_after(no_effect(error), delay_s)
 
 
 def checked_headers(headers: Mapping[str, str], *, field: str) -> dict[str, str]:

@@ -10,6 +10,7 @@ from typing import TypedDict, TypeVar
 
 from thaiyyal import StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import before_write, no_effect
 from thaiyyal_kit.files import file_bytes_max
 from thaiyyal_kit.keys import repeating
 from thaiyyal_kit.sockets import excerpt, writing
@@ -104,7 +105,12 @@ async def move(*, mail: str, to: str, connection: Imap) -> Moved:
         client.move([place.uid], to)
 
     with writing("the move"):
-        await _on(connection, mail, work, readonly=False)
+        try:
+            await _on(connection, mail, work, readonly=False)
+        except StepFailed as error:
+            if error.code == "refused":
+                no_effect(error)
+            raise
     return {"folder": to}
 
 
@@ -116,11 +122,12 @@ async def _on(connection: Imap, mail: str, work: Callable[[Session, Place], _T],
         )
     place = Place(named[1], int(named[2]), int(named[3]))
     async with connection.turns, connection.session() as session:
-        folder = await session.run(session.select, place.folder, readonly)
-        if folder[b"UIDVALIDITY"] != place.validity or not await session.run(
-            session.client.search, ["UID", place.uid]
-        ):
-            raise _gone(place)
+        with before_write():
+            folder = await session.run(session.select, place.folder, readonly)
+            if folder[b"UIDVALIDITY"] != place.validity or not await session.run(
+                session.client.search, ["UID", place.uid]
+            ):
+                raise _gone(place)
         return await session.run(work, session, place)
 
 

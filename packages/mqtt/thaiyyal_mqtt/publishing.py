@@ -8,6 +8,7 @@ from paho.mqtt.packettypes import PacketTypes
 
 from thaiyyal import ConnectionFailed, StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import before_write
 from thaiyyal_kit.messages import Format, headers_of, unconfirmed, write_body
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, properties_of
@@ -69,7 +70,8 @@ async def publish(
         size += len(properties.pack())
     elif headers or correlation_id or reply_to or expires_s:
         raise invalid("headers, correlation_id, reply_to and expires_s need a connection with protocol v5")
-    link = await connection.shared()
+    with before_write():
+        link = await connection.shared()
     _check_offers(link.offers, size=size, qos=qos, retain=retain)
     async with link.room:
         if link.ended.done():

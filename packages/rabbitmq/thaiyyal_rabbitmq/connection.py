@@ -20,6 +20,7 @@ from yarl import URL
 from thaiyyal import ConnectionFailed, StepFailed
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import _Broker
+from thaiyyal_kit.effects import before_write, no_effect
 from thaiyyal_kit.tls import SAID
 from thaiyyal_rabbitmq.decoding import read_leniently
 
@@ -79,10 +80,11 @@ class RabbitMQ(_Broker):
         async with self._room:
             try:
                 async with self.asking():
-                    channel = await self._free_channel()
+                    with before_write():
+                        channel = await self._free_channel()
             except Broken as error:
                 text = f"{self.host} does not accept messages ({error}): it may be short of memory or disk"
-                raise ConnectionFailed(text) from None
+                raise no_effect(ConnectionFailed(text)) from None
             try:
                 yield channel
             finally:
@@ -98,10 +100,12 @@ class RabbitMQ(_Broker):
             async with asyncio.timeout(self.timeout_s):
                 yield
         except exceptions.ChannelNotFoundEntity as error:
-            raise StepFailed(f"{_said(error)}: create it, or correct the name", code="not_found") from None
+            raise no_effect(
+                StepFailed(f"{_said(error)}: create it, or correct the name", code="not_found")
+            ) from None
         except exceptions.ChannelAccessRefused as error:
             text = f"{_said(error)}: check the user's permissions"
-            raise StepFailed(text, code="permission_denied", retryable=False) from None
+            raise no_effect(StepFailed(text, code="permission_denied", retryable=False)) from None
         except _BROKEN as error:
             raise Broken("no response in time" if isinstance(error, TimeoutError) else str(error)) from error
         except asyncio.CancelledError:

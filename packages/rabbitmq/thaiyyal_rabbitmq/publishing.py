@@ -11,6 +11,7 @@ from pamqp import encode
 
 from thaiyyal import StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.messages import Format, headers_of, unconfirmed, write_body
 from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 
@@ -104,7 +105,7 @@ async def _send(exchange: aio_pika.abc.AbstractExchange, message: aio_pika.Messa
         raise StepFailed(text, code="refused") from None
     except exceptions.ChannelPreconditionFailed as error:
         text = f"RabbitMQ refuses the message: {error.args[-1]}"
-        raise StepFailed(text, code="refused", retryable=False) from None
+        raise no_effect(StepFailed(text, code="refused", retryable=False)) from None
     except ValueError as error:
         raise invalid(f"the message cannot be sent: {error}") from None
     return True

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from thaiyyal import StepContext, StepFailed
 from thaiyyal_kit.bounds import invalid, rows_max, too_large
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.keys import key_of, not_begun, unanswered
 from thaiyyal_kit.sockets import Unanswered
 from thaiyyal_redis.connection import Redis
@@ -63,7 +64,7 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
     if failure:
         refused = Refused(failure.decode(errors="replace"))
         if not answers:
-            raise refused
+            raise refused if refused.code == "command_failed" else no_effect(refused)
         text = (
             f"commands[{len(answers)}]: {refused.message}; those before it have taken effect, none after it"
         )

@@ -26,6 +26,7 @@ from urllib3 import HTTPResponse
 
 from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.files import file_bytes_max
 from thaiyyal_kit.retry_after import requested_delay_s, with_retry_after
 from thaiyyal_kit.sockets import Unanswered, excerpt
@@ -215,11 +216,11 @@ class S3(Connection):
         error, status = response.get("Error", {}), response["ResponseMetadata"]["HTTPStatusCode"]
         said = f"{self.bucket}/{key}: " + excerpt(f"{error.get('Code') or status} ({error.get('Message')})")
         if field := _FIELDS.get(error.get("Code")):
-            return ConnectionFailed(f"{said}: check {field}", field=field, retryable=False)
+            return no_effect(ConnectionFailed(f"{said}: check {field}", field=field, retryable=False))
         delay_s = requested_delay_s(response["ResponseMetadata"].get("HTTPHeaders", {}))
         status = 429 if error.get("Code") in _THROTTLING_CODES else status
         if (status >= 500 and status != 501) or status == 408 or error.get("Code") in _TRANSIENT_CODES:
             return with_retry_after(Unanswered(said), delay_s)
         code, advice = _BY_STATUS.get(status, ("refused", "correct the step's fields"))
         failure = StepFailed(f"{said}: {advice}", code=code, retryable=status in (409, 429))
-        return with_retry_after(failure, delay_s)
+        return with_retry_after(failure if status == 499 else no_effect(failure), delay_s)

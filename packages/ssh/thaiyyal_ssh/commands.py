@@ -11,6 +11,7 @@ import asyncssh
 
 from thaiyyal import Code, ConnectionFailed, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid, result_bytes_max
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.files import content_of
 from thaiyyal_kit.sockets import Unanswered, reason_of, writing
 from thaiyyal_ssh.connection import Ssh
@@ -69,7 +70,7 @@ async def _run(connection: Ssh, line: str, stdin: bytes) -> tuple[int, _Output]:
         await output.channel.wait_closed()
     except (asyncssh.Error, OSError) as error:
         text = f"{connection.host} has not taken the command ({reason_of(error)})"
-        raise (Unanswered(text) if output.channel else ConnectionFailed(text)) from error
+        raise (Unanswered(text) if output.channel else no_effect(ConnectionFailed(text))) from error
     finally:
         output.stop()
     if output.is_too_large:

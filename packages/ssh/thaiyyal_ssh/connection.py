@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 import asyncssh
 
 from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal_kit.effects import before_write, no_effect
 from thaiyyal_kit.sockets import dial, excerpt, reason_of, unreached
 
 commands_max: Final = (
@@ -65,7 +66,8 @@ class Ssh(Connection):
         """Return the SSH connection, and reconnect first if it was closed. Raises ConnectionFailed."""
         async with self._connecting:
             if self._link.is_closed():
-                self._link, self._sftp = await self._connect(), None
+                with before_write():
+                    self._link, self._sftp = await self._connect(), None
             return self._link
 
     async def sftp(self) -> asyncssh.SFTPClient:
@@ -78,7 +80,7 @@ class Ssh(Connection):
                 sftp = await self.begin(lambda: link.start_sftp_client(path_errors="backslashreplace"))
             except (asyncssh.Error, OSError) as error:
                 text = f"{self.host} does not allow SFTP for {self.user} ({reason_of(error)}): allow it there"
-                raise ConnectionFailed(text, field="user") from error
+                raise no_effect(ConnectionFailed(text, field="user")) from error
             self._sftp = sftp
             return sftp
 

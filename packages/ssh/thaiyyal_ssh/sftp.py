@@ -19,6 +19,7 @@ import asyncssh
 from thaiyyal import File, StepContext, StepFailed, step_type
 from thaiyyal_kit import files
 from thaiyyal_kit.bounds import Room, invalid, rows_max, too_large
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.keys import repeating
 from thaiyyal_kit.sockets import Unanswered, excerpt, reason_of, writing
 from thaiyyal_ssh.connection import Ssh
@@ -235,7 +236,7 @@ async def _session(connection: Ssh, *paths: str) -> AsyncIterator[asyncssh.SFTPC
                 error.code, ("refused", "check that it is a file, and that the disk is not full")
             )
             text = f"{' to '.join(paths)} on {connection.host}: {excerpt(error.reason)}: {advice}"
-            raise StepFailed(text, code=code, retryable=code == "refused") from error
+            raise no_effect(StepFailed(text, code=code, retryable=code == "refused")) from error
 
 
 async def _prepare(sftp: asyncssh.SFTPClient, path: str) -> asyncssh.SFTPAttrs | None:

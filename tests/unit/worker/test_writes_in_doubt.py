@@ -7,6 +7,7 @@ import hashlib
 import json
 import socket
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
@@ -14,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.coordinator.run.retries.write_errors import is_undeclared_failure, may_have_taken_effect
 from node.language import errors
 from node.language.messages import StepError, Task
 from node.language.steps.base import HttpFailed, HttpRequest, Services, Settings, Step
@@ -28,8 +29,8 @@ from node.worker.runner import _sanitize_error, failed_result
 from node.worker.runtime.attempts import RunningAttempt
 from node.worker.runtime.broker_client import BrokerClient
 from node.worker.runtime.segment_executor import SegmentExecutor
-from thaiyyal import StepContext, StepFailed
-from thaiyyal.contract.serialization import pack
+from thaiyyal import ConnectionFailed, StepContext, StepFailed
+from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire
 from thaiyyal.host.channel import pack_failure
 from thaiyyal.step_types import describe
@@ -173,6 +174,74 @@ async def test_a_python_step_is_in_doubt_unless_it_reports_a_refusal(
         raise error
 
     assert await outcome(with_step(pay), {"type": "mine"}) == (code, in_doubt)
+
+
+def _simple() -> None:
+    raise StepFailed("sold out")
+
+
+def _in_handler() -> None:
+    try:
+        raise TimeoutError
+    except TimeoutError:
+        raise StepFailed("failed", code="mine") from None
+
+
+def _in_a_thread() -> None:
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(_in_handler).result()
+
+
+def _after_the_handler() -> None:
+    try:
+        raise TimeoutError
+    except TimeoutError:
+        failure = StepFailed("failed")
+    raise failure
+
+
+def _prepared() -> None:
+    failure = StepFailed("failed")
+    try:
+        raise TimeoutError
+    except TimeoutError:
+        raise failure from None
+
+
+def _unreachable() -> None:
+    try:
+        raise TimeoutError
+    except TimeoutError as error:
+        raise ConnectionFailed("no response") from error
+
+
+def _declared() -> None:
+    try:
+        raise ConnectionRefusedError
+    except OSError as error:
+        raise StepFailed("not sent", code="timeout", no_effect=True) from error
+
+
+@pytest.mark.parametrize(
+    ("function", "in_doubt"),
+    [
+        (_simple, None),
+        *[(each, True) for each in (_in_handler, _in_a_thread, _after_the_handler, _prepared, _unreachable)],
+        (_declared, False),
+    ],
+)
+async def test_a_failure_in_an_exception_handler_is_in_doubt_unless_it_declares_no_effect(
+    function: Any, in_doubt: bool | None
+) -> None:
+    segments = with_step(function)
+    attempt = start(segments, {"type": "mine"}, RefusingNode())
+    result = await segments.run(attempt.loaded, attempt.task, NO_ACCESS)
+    assert result.error is not None
+    assert result.error.in_doubt is in_doubt
+    assert is_undeclared_failure(result.error, "pay") == (in_doubt is None)
+    with pytest.raises(StepFailed) as raised:  # Deployed code reports it through a step process.
+        function()
+    assert msgspec.convert(unpack(pack_failure(raised.value)), wire.Failure).in_doubt is in_doubt
 
 
 async def test_an_unhandled_error_of_the_context_is_not_a_refusal() -> None:

@@ -375,7 +375,9 @@ def enforce_journal_limit(t: Transition, x: Execution, program: Program) -> None
     if len(x.journal) > entries_max:
         text = f"execution history is too long: over {entries_max} entries (limit journal_max)"
     elif x.retry_state is not None and x.retry_state.size > unfinished_max:
-        text = f"more than {unfinished_max} writes are in doubt or children are unfinished (limit loop_items_max)"
+        text = (
+            f"more than {unfinished_max} writes have failed or children are unfinished (limit loop_items_max)"
+        )
     elif x.saga is not None and x.saga.size > (bytes_max := t.state.limits.loop_results_bytes_max):
         text = f"the values for its compensations take more than {bytes_max} bytes (limit loop_results_bytes_max)"
     elif x.saga is not None and len(x.saga.pending) > unfinished_max:

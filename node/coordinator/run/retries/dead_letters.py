@@ -22,7 +22,7 @@ from node.coordinator.run.lifecycle.resolution import propagate_resolution, scop
 from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
-from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt, retain_key
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.retry_tracking import input_replaced, redriven_by_person, resolved_by_person
@@ -179,6 +179,8 @@ def redrive_dead_letter(
     attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, dead_letter.error)
     if x.retry_state is not None and not keeps_key:
         redriven_by_person(x, program, attempt.segment, scope.path)
+    if not attempt.is_unsure and edited is None:  # The dead letter may be older than feature level 21.
+        retain_key(t, x, program, scope, attempt, dead_letter.error)
     if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
     elif keeps_key and not attempt.generation:

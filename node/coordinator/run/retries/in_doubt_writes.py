@@ -2,6 +2,9 @@
 
 A write keeps its idempotency key for as long as it may have taken effect. It gets a new key only when it runs again
 after every attempt was definitely refused, because the service would repeat its stored refusal under the old key.
+
+A step's own error is a definite refusal only if it declares `no_effect`. Without that declaration, the write retains
+its key even if it is not in doubt, which means that no compensation and no retry waits for a person.
 """
 
 from __future__ import annotations
@@ -9,13 +12,23 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import retry_state_of
-from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
+from node.coordinator.run.retries.write_errors import (
+    UNKNOWN_OUTCOME,
+    is_undeclared_failure,
+    may_have_taken_effect,
+)
 from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import InDoubtWrite, place_key
-from node.feature_levels import CONNECTIONS_LEVEL, IN_DOUBT_WRITES_LEVEL, INHERITED_DOUBT_LEVEL, LEVEL_0_23
+from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, place_key
+from node.feature_levels import (
+    CONNECTIONS_LEVEL,
+    IN_DOUBT_WRITES_LEVEL,
+    INHERITED_DOUBT_LEVEL,
+    LEVEL_0_23,
+    LEVEL_0_24,
+)
 from node.language.messages import StepError
 
 _NOT_SENT: Final = frozenset(
@@ -118,7 +131,9 @@ def has_used_its_key(x: Execution, attempt: Attempt) -> bool:
 
 def key_suffix(x: Execution, program: Program, scope: Scope, attempt: Attempt) -> str:
     """Return the part of an attempt's idempotency key that follows the step ID and the loop path."""
-    write = in_doubt_write(x, program, scope, attempt.segment)
+    write = in_doubt_write(x, program, scope, attempt.segment) or retained_key(
+        x, program, scope, attempt.segment
+    )
     if write is not None:
         return write.key_suffix
     suffix = scope.doubts.get(attempt.segment) if scope.doubts else None
@@ -136,19 +151,38 @@ def in_doubt_write(x: Execution, program: Program, scope: Scope, segment: int) -
     return x.retry_state.in_doubt.get(place_key(program.last_steps[segment], scope.path))
 
 
+def retained_key(x: Execution, program: Program, scope: Scope, segment: int) -> RetainedKey | None:
+    """Return the key that the segment's write must use again although it is not in doubt, or None."""
+    if x.retry_state is None:
+        return None
+    return x.retry_state.retained_keys.get(place_key(program.last_steps[segment], scope.path))
+
+
 def note_error(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
 ) -> None:
     """Record a write as in doubt unless its error proves a refusal. `error` is None if the attempt was interrupted."""
     if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
         return
+    step = program.last_steps[attempt.segment]
     if error is None or leaves_doubt(t.state.level, program, attempt, error):
-        step = program.last_steps[attempt.segment]
         write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt))
         retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
         attempt.is_unsure = True
         if x.saga is not None:
             register_compensation(t, x, program, scope, attempt)
+    else:
+        retain_key(t, x, program, scope, attempt, error)
+
+
+def retain_key(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
+) -> None:
+    """Store the key of a write that is not in doubt, unless its error shows that it had no effect."""
+    step = program.last_steps[attempt.segment]
+    if t.state.level >= LEVEL_0_24 and program.writes[attempt.segment] and is_undeclared_failure(error, step):
+        key = RetainedKey(step, scope.path, key_suffix(x, program, scope, attempt))
+        retry_state_of(x).retained_keys[place_key(step, scope.path)] = key
 
 
 def note_doubt(
@@ -160,7 +194,11 @@ def note_doubt(
     """
     if t.state.level < IN_DOUBT_WRITES_LEVEL or not program.writes[attempt.segment]:
         return
-    if error is None or leaves_doubt(t.state.level, program, attempt, error):
+    if (
+        error is None
+        or leaves_doubt(t.state.level, program, attempt, error)
+        or retained_key(x, program, scope, attempt.segment)
+    ):
         suffix = key_suffix(x, program, scope, attempt)
         scope.doubts = scope.doubts or {}
         scope.doubts[attempt.segment] = suffix

@@ -2,6 +2,8 @@
 
 This happens once, just before anything in the execution runs again. Where the journal does not say enough, the loop
 concerned is marked as lost, so that it is refused instead of repeating writes.
+
+The journal also gives the retained keys of writes that failed below feature level 21.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.run.retries.in_doubt_writes import key_suffix, left_doubt_before_0_23
 from node.coordinator.run.retries.loop_progress import is_loop
 from node.coordinator.run.retries.retry_tracking import Path, mark_lost, retry_state_of
-from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.coordinator.run.retries.write_errors import is_undeclared_failure, may_have_taken_effect
 from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
@@ -25,10 +27,16 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import ChildLink, InDoubtWrite, place_key
+from node.coordinator.state.executions.retry_state import (
+    ChildLink,
+    InDoubtWrite,
+    RetainedKey,
+    RetryState,
+    place_key,
+)
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 Place = tuple[int, Path]  # (segment, loop path)
 
@@ -41,6 +49,7 @@ class _Write:
     redrives: int = 0
     was_in_doubt: bool = False  # by those rules
     in_doubt_suffix: str | None = None  # of the last attempt that may have taken effect, by today's rule
+    undeclared_suffix: str | None = None  # of the last attempt that failed without declaring `no_effect`
 
 
 class _Journal:
@@ -84,6 +93,8 @@ class _Journal:
     def _read_attempt(self, entry: JournalEntry, write: _Write) -> None:
         if entry.kind == EntryKind.REDRIVEN:
             write.redrives = abs(int(entry.number))
+            if entry.number < 0:  # The input was edited.
+                write.undeclared_suffix = None
         if entry.kind not in (EntryKind.ATTEMPT_FAILED, EntryKind.DEAD, EntryKind.FAILED, EntryKind.STOPPED):
             return
         suffix = write.retained_suffix
@@ -94,6 +105,8 @@ class _Journal:
             write.was_in_doubt = left_doubt_before_0_23(LEVEL_0_23 - 1, write.was_in_doubt, entry.error)
             if may_have_taken_effect(entry.error, self._program.last_steps[entry.segment]):
                 write.in_doubt_suffix = suffix
+            elif is_undeclared_failure(entry.error, self._program.last_steps[entry.segment]):
+                write.undeclared_suffix = suffix
         if entry.kind in (EntryKind.FAILED, EntryKind.STOPPED):
             was_between_attempts = entry.error is None and entry.attempt > 1
             write.was_in_doubt = write.was_in_doubt or was_between_attempts
@@ -109,10 +122,35 @@ class _Journal:
 
 def with_retry_state(state: State, x: Execution, program: Program) -> Execution:
     """Return `x`, or a copy with derived retry state if `x` has none. Readers use this, because it changes nothing."""
-    if not x.has_retry_state and state.level >= LEVEL_0_23:
+    if (not x.has_retry_state and state.level >= LEVEL_0_23) or _unrecorded_keys(state, x, program):
         x = decode_execution(encode_execution(x))
         derive_retry_state(state, x, program)
+        derive_retained_keys(state, x, program)
     return x
+
+
+def derive_retained_keys(state: State, x: Execution, program: Program) -> None:
+    """Retain the keys of the writes that failed below feature level 21 without declaring `no_effect`."""
+    if keys := _unrecorded_keys(state, x, program):
+        retry_state_of(x).retained_keys.update(keys)
+
+
+def _unrecorded_keys(state: State, x: Execution, program: Program) -> dict[str, RetainedKey]:
+    if state.level < LEVEL_0_24 or not any(entry.error and entry.error.type for entry in x.journal):
+        return {}
+    journal, known = _Journal(x, program), x.retry_state or RetryState()
+    found = {}
+    for (segment, path), write in journal.writes.items():
+        step = program.last_steps[segment]
+        if (
+            write.undeclared_suffix is not None
+            and place_key(step, path) not in known.retained_keys
+            and not program.segments[segment].error_edges
+            and not (path and known.loop_edits)  # The key may belong to an item of the earlier input.
+            and journal.finished.isdisjoint(_enclosing_loops(program, (segment, path)))
+        ):
+            found[place_key(step, path)] = RetainedKey(step, path, write.undeclared_suffix)
+    return found
 
 
 def derive_retry_state(state: State, x: Execution, program: Program) -> None:

@@ -11,13 +11,14 @@ from node.coordinator.state.executions.retry_state import (
     ChildLink,
     InDoubtWrite,
     LostLoop,
+    RetainedKey,
     RetryState,
     place_key,
 )
 from node.coordinator.state.executions.saga import Compensation
 
 Path = tuple[int, ...]
-AnyEntry = InDoubtWrite | ChildLink | LostLoop | Compensation
+AnyEntry = InDoubtWrite | RetainedKey | ChildLink | LostLoop | Compensation
 E = TypeVar("E", bound=AnyEntry)
 
 REPLACED: Final = "\n"
@@ -69,12 +70,15 @@ def segment_done(x: Execution, program: Program, segment: int, path: Path) -> No
     assert state is not None, "the caller has checked"
     key = place_key(program.first_steps[segment], path)
     state.lost_loops.pop(key, None)
+    if state.retained_keys:
+        state.retained_keys.pop(place_key(program.last_steps[segment], path), None)
     if key in state.children and not state.children[key].may_be_in_doubt:
         del state.children[key]
     # Nested loops are left to the outermost one, so that the entries are not scanned for each iteration.
     if not path and program.segments[segment].body is not None:
         is_inside = belongs_to(program, segment, path)
         state.lost_loops = _without(state.lost_loops, is_inside)
+        state.retained_keys = _without(state.retained_keys, is_inside)
         state.children = _without(state.children, lambda link: is_inside(link) and not link.may_be_in_doubt)
     if not state.size and not state.loop_edits:
         x.retry_state = None
@@ -87,6 +91,7 @@ def resolved_by_person(x: Execution, program: Program, segment: int, path: Path)
         state.in_doubt = _without(state.in_doubt, is_resolved)
         state.children = _without(state.children, is_resolved)
         state.lost_loops = _without(state.lost_loops, is_resolved)
+        state.retained_keys = _without(state.retained_keys, is_resolved)
 
 
 def resolved_by_key(x: Execution, key: str) -> None:
@@ -117,6 +122,7 @@ def input_replaced(x: Execution, program: Program, segment: int, path: Path) -> 
     if (state := x.retry_state) is None:
         return
     key = place_key(program.last_steps[segment], path)
+    state.retained_keys.pop(key, None)
     if (write := state.in_doubt.pop(key, None)) is not None:
         state.in_doubt[REPLACED + key + write.key_suffix] = write
         if x.saga is not None and key in x.saga.pending:  # The earlier write needs a compensation of its own.

@@ -8,7 +8,11 @@ from typing import Any
 
 from node.coordinator.run.calls.rewind import why_not_rewound
 from node.coordinator.run.lifecycle.activation import make_live
-from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
+from node.coordinator.run.retries.legacy_retries import (
+    derive_retained_keys,
+    derive_retry_state,
+    with_retry_state,
+)
 from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, would_repeat
 from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.run.transition import Transition
@@ -51,7 +55,12 @@ def loop_has_written(state: State, x: Execution, program: Program, scope: Scope,
     if would_repeat(x, program, scope, segment):
         return True
     entries = with_retry_state(state, x, program).retry_state or RetryState()
-    found = chain[AnyEntry](entries.in_doubt.values(), entries.children.values(), entries.lost_loops.values())
+    found = chain[AnyEntry](
+        entries.in_doubt.values(),
+        entries.retained_keys.values(),
+        entries.children.values(),
+        entries.lost_loops.values(),
+    )
     return any(map(belongs_to(program, segment, scope.path), found))
 
 
@@ -65,6 +74,7 @@ def revive(
     """Make a decoded record a running execution again. No step runs until the caller starts it."""
     t.recorder.record_previous(x, is_migration=False)
     derive_retry_state(t.state, x, definition.program)
+    derive_retained_keys(t.state, x, definition.program)
     x.generation += 1
     make_live(t, x, definition)
     x.journal.append(operation_entry(t.now, event, **about, generation=x.generation))

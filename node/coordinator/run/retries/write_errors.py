@@ -51,6 +51,15 @@ def may_have_taken_effect(error: StepError, step: str) -> bool:
     return error.code in UNKNOWN_OUTCOME or error.code in _FAILED_MIDWAY or is_unhandled_exception
 
 
+def is_undeclared_failure(error: StepError, step: str) -> bool:
+    """Return whether the code of the write `step` raised the error, without saying whether it had an effect."""
+    return (
+        error.in_doubt is None
+        and error.type in ("StepFailed", "ConnectionFailed")
+        and error.node in (None, step)
+    )
+
+
 def _names_uncertain_status(message: str) -> bool:
     """Return whether the message names a status that does not prove a refusal, such as 303 or 524.
 

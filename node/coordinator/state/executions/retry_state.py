@@ -17,6 +17,14 @@ class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False):
     key_suffix: str  # the part of its idempotency key that follows the step ID and the loop path
 
 
+class RetainedKey(Struct, array_like=True, frozen=True, gc=False):
+    """The idempotency key of a failed write that is not in doubt, but has not declared that it had no effect."""
+
+    step: str
+    path: tuple[int, ...]
+    key_suffix: str
+
+
 class ChildLink(Struct, array_like=True, gc=False):
     """The child execution of a `sub_workflow` step. A retry of the step continues this execution."""
 
@@ -43,11 +51,12 @@ class RetryState(Struct, array_like=True):
     children: dict[str, ChildLink] = {}
     lost_loops: dict[str, LostLoop] = {}
     loop_edits: int = 0  # how often a loop was redriven with an edited input
+    retained_keys: dict[str, RetainedKey] = {}  # from feature level 21
 
     @property
     def size(self) -> int:
         """The number of entries."""
-        return len(self.in_doubt) + len(self.children) + len(self.lost_loops)
+        return len(self.in_doubt) + len(self.children) + len(self.lost_loops) + len(self.retained_keys)
 
 
 def place_key(step: str, path: tuple[int, ...]) -> str:

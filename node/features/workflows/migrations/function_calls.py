@@ -57,6 +57,7 @@ def check_calls(x: Execution, versions: VersionPair, steps: CallSteps) -> None:
                 raise CannotMigrate("call_changed", id, "policy key")
     retries = x.retry_state or RetryState()
     places = [(write.step, write.path) for write in retries.in_doubt.values()]
+    places += [(key.step, key.path) for key in retries.retained_keys.values()]
     for step, path in places + [(link.step, link.path) for link in retries.children.values()]:
         if (segment := old.call_segments.get(step)) is not None:
             _check_call(old, new, segment, steps.segment(segment, path), is_named=True)

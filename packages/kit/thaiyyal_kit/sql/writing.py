@@ -16,6 +16,7 @@ from typing import Any, Final, TypedDict, cast
 
 from thaiyyal import StepContext, StepFailed
 from thaiyyal_kit.bounds import invalid, too_large
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.keys import kept_s, key_of, not_begun, unanswered
 from thaiyyal_kit.sockets import writing
 from thaiyyal_kit.sql.sessions import Answer, Call, Full, Lost, Pool, Refused, Row, Session
@@ -70,6 +71,10 @@ class Writer:
                 return await self._persist(plan, key)
             except StepFailed as error:
                 raise unanswered(error.message) from error
+        except StepFailed as error:
+            if error.code != "outcome_unknown":
+                no_effect(error)  # The transaction was rolled back.
+            raise
 
     async def _persist(self, plan: Plan, key: str) -> Written:
         tries = 0

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.executions.execution import encode_execution
+from node.coordinator.state.executions.execution import Execution, encode_execution
 from node.coordinator.state.feature_levels import LEVEL
+from node.language.messages import SegmentResult, StepError
 from tests.unit.coordinator.executions.test_long_loops import DEAD_LETTER_POLICY, key_of
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying
 
@@ -48,3 +49,60 @@ def test_a_later_attempt_does_not_settle_the_outcome_of_earlier_ones(
     del m.finished[x.id]
     m.do(c.Revive(x.id, encode_execution(x), "ann", "", "key"))
     assert key_of(m, 0, ()) == f"x:s0{end}"
+
+
+def raised(in_doubt: bool | None = None) -> SegmentResult:
+    """Return the result of a step that has raised `StepFailed`. `in_doubt` is False for `no_effect=True`."""
+    return SegmentResult(
+        {}, (), None, {}, StepError("mine", "no", "s0", type="StepFailed", in_doubt=in_doubt)
+    )
+
+
+def retry(m: Machine, x: Execution) -> Execution:
+    del m.finished[x.id]
+    m.do(c.Revive(x.id, encode_execution(x), "ann", "", f"key{x.generation}"))
+    return m.state.executions[x.id]
+
+
+@pytest.mark.parametrize("level", [20, LEVEL])
+@pytest.mark.parametrize("is_dead_letter", [False, True])
+@pytest.mark.parametrize(
+    ("reports", "ends"),
+    [
+        ([None, None], [0, 0]),
+        ([None, False], [0, 0]),
+        ([False, None, False], [1, 1, 1]),
+        ([False, False], [1, 2]),
+    ],
+)
+def test_a_key_changes_only_if_every_attempt_with_it_declared_no_effect(
+    level: int, is_dead_letter: bool, reports: list[bool | None], ends: list[int]
+) -> None:
+    """With level 20, the first failure is from before the upgrade."""
+    plan = make_plan(
+        [Seg(effect="write", policy=DEAD_LETTER_POLICY) if is_dead_letter else Seg(effect="write")]
+    )
+    m = Machine(plan)
+    m.do(c.RaiseLevel(level))
+    x = m.start(plan)
+    for in_doubt, end in zip(reports, ends, strict=True):
+        m.report(x, 0, raised(in_doubt))
+        assert x.retry_state is None or not x.retry_state.in_doubt
+        m.do(c.RaiseLevel(LEVEL))
+        if is_dead_letter:
+            m.do(c.RedriveDeadLettersCommand([m.attempt(x, 0).dead]))
+        else:
+            x = retry(m, x)
+        assert key_of(m, 0, ()) == "x:s0" + (f":{'r' if is_dead_letter else 'g'}{end}" if end else "")
+
+
+def test_a_later_refusal_in_the_same_run_does_not_change_the_key() -> None:
+    plan = make_plan([Seg(effect="write", policy=retrying(2))])
+    m = Machine(plan)
+    m.do(c.RaiseLevel(LEVEL))
+    x = m.start(plan)
+    m.report(x, 0, raised())
+    m.do(c.TimerFired(x.id, 0, (), m.attempt(x, 0).number), after=100.0)
+    m.report(x, 0, raised(False))
+    retry(m, x)
+    assert key_of(m, 0, ()) == "x:s0"
