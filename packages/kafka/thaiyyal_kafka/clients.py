@@ -60,7 +60,7 @@ class _Served:
 
 
 class Sender(_Served):
-    """One producer for all steps of a connection."""
+    """A producer that the steps of a connection share."""
 
     def __init__(self, settings: dict[str, Any], timeout_s: float) -> None:
         self._producer = Producer(settings | _PRODUCER | {"delivery.timeout.ms": int(timeout_s * 1000)})
@@ -124,10 +124,11 @@ class Fetcher(_Served):
         is_same = self._topic_ids.get(feed.key[0], topic_id) == topic_id
         return is_same and feed.key not in self.keys and self._failure is None
 
-    def add(self, feed: Feed, topic_id: str, offset: int) -> None:
+    def add(self, feed: Feed, topic_id: str, offset: int, epoch: int) -> None:
+        """Start fetching at `offset`. With a leader `epoch` other than -1, the library reports a truncated log."""
         self.keys.add(feed.key)
         self._topic_ids[feed.key[0]] = topic_id
-        self._orders.put(partial(self._assign, feed, offset))
+        self._orders.put(partial(self._assign, feed, offset, epoch))
 
     def remove(self, feed: Feed) -> None:
         self.keys.remove(feed.key)
@@ -151,9 +152,9 @@ class Fetcher(_Served):
                 self._orders.put(partial(self._consumer.resume, [TopicPartition(*feed.key)]))
         return taken
 
-    def _assign(self, feed: Feed, offset: int) -> None:
+    def _assign(self, feed: Feed, offset: int, epoch: int) -> None:
         self._assigned[feed.key] = feed
-        self._consumer.incremental_assign([TopicPartition(*feed.key, offset)])
+        self._consumer.incremental_assign([TopicPartition(*feed.key, offset, leader_epoch=epoch)])
 
     def _unassign(self, feed: Feed) -> None:
         del self._assigned[feed.key]

@@ -37,6 +37,13 @@ class Topic(NamedTuple):
     partitions: int
 
 
+class Offset(NamedTuple):
+    """An offset with its leader epoch, which is -1 if it is unknown."""
+
+    offset: int
+    epoch: int = -1
+
+
 class _NoAnswer(ConnectionFailed):
     """A broker did not respond. The request may succeed with another broker."""
 
@@ -74,7 +81,7 @@ class Kafka(_Broker):
         self._reached: set[tuple[str, int]] = set()
         await self._explore()
         self._topics: dict[str, tuple[float, asyncio.Task[Topic]]] = {}
-        self._sender: Sender | None = None
+        self._senders: dict[bool, Sender] = {}
         self._fetchers: list[Fetcher] = []
         self._errors: list[KafkaError] = []
         self._admin = AdminClient(self._settings() | {"error_cb": self._errors.append})
@@ -87,8 +94,7 @@ class Kafka(_Broker):
     async def close(self) -> None:
         for _, asking in self._topics.values():
             asking.cancel()
-        if self._sender is not None:
-            await self._sender.close()
+        await asyncio.gather(*(each.close() for each in self._senders.values()))
         last = [vars(self).pop("_admin")]
         await asyncio.to_thread(last.clear)  # The client's destructor blocks until its threads end.
 
@@ -113,8 +119,8 @@ class Kafka(_Broker):
             self._topics[name] = now, asyncio.create_task(self._describe(name), name=f"topic {name}")
         return await asyncio.shield(self._topics[name][1])
 
-    async def offset(self, topic: str, partition: int, which: Any, *, committed: bool = False) -> int:
-        """Return the offset that the OffsetSpec `which` selects.
+    async def offset(self, topic: str, partition: int, which: Any, *, committed: bool = False) -> Offset:
+        """Return the offset that the OffsetSpec `which` selects. The latest offset has the current leader epoch.
 
         With `committed`, the latest offset is that of the oldest open transaction.
         """
@@ -123,18 +129,21 @@ class Kafka(_Broker):
         found = await self._ask(
             lambda **how: self._admin.list_offsets({place: which}, isolation_level=level, **how)[place], topic
         )
-        return int(found.offset)
+        return Offset(int(found.offset), -1 if found.leader_epoch is None else found.leader_epoch)
 
-    def sender(self) -> Sender:
-        self._sender = self._sender or Sender(self._settings(), self.timeout_s)
-        return self._sender
+    def sender(self, *, batches: bool = True) -> Sender:
+        """Return the shared producer. Without `batches`, return one that sends each message on its own."""
+        if batches not in self._senders:
+            settings = self._settings() | ({} if batches else {"batch.num.messages": 1})
+            self._senders[batches] = Sender(settings, self.timeout_s)
+        return self._senders[batches]
 
     @asynccontextmanager
-    async def fetching(self, feed: Feed, topic_id: str, offset: int) -> AsyncIterator[Fetcher]:
+    async def fetching(self, feed: Feed, topic_id: str, start: Offset) -> AsyncIterator[Fetcher]:
         fetcher = next((each for each in self._fetchers if each.takes(feed, topic_id)), None)
         if fetcher is None:
             self._fetchers.append(fetcher := Fetcher(self._settings()))
-        fetcher.add(feed, topic_id, offset)
+        fetcher.add(feed, topic_id, *start)
         try:
             yield fetcher
         finally:

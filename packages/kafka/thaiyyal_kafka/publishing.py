@@ -76,6 +76,12 @@ async def publish(
         if refused := _refused(raised.args[0]):
             raise _not_sent(refused) from None
         raise ConnectionFailed(f"Kafka does not accept the message: {raised.args[0].str()}") from None
+    if failure is not None and _refused(failure):
+        # The broker refuses a whole batch, so the cause may be the message of another step, or the batch's size.
+        try:
+            failure, message = await connection.sender(batches=False).send(topic, **parts)
+        except (BufferError, KafkaException) as raised:
+            raise unconfirmed(str(raised)) from None
     if failure is not None:
         # The library retries internally and reports only the last error, so an earlier send may have been stored.
         raise refusal(failure, topic) or _refused(failure) or unconfirmed(failure.str())

@@ -164,6 +164,24 @@ async def test_a_refused_message_does_not_harm_the_next(bus, topic):
     assert sorted(each["offset"] for each in sent) == list(range(50))
 
 
+async def test_a_refused_batch_fails_only_the_message_that_caused_it(server, bus, monkeypatch):
+    monkeypatch.setitem(clients._PRODUCER, "linger.ms", 100)  # The concurrent messages form one batch.
+    server.create("compacted", cleanup_policy="compact")
+    server.create("small", max_message_bytes="65536")
+    for topic, bad in (("compacted", {"key": None}), ("small", {"value": "x" * 70_000})):
+        good = [{"key": str(n), "value": "x" * 10_000} for n in range(29)]
+        steps = (
+            run_step(publish, connection=bus, topic=topic, **each)
+            for each in (*good[:9], good[0] | bad, *good[9:])
+        )
+        results = await asyncio.gather(*steps, return_exceptions=True)
+        assert results.pop(9).code == "refused"
+        assert sorted(each["offset"] for each in results) == list(range(29))
+        async with read(bus, topic) as source:
+            assert sorted(int(each.value["key"]) for each in await source.take(29)) == list(range(29))
+            assert not source.behind
+
+
 async def test_tombstones_and_non_json_messages_block_nothing(server, bus, topic):
     server.send(topic, [b"{", b"\xff"])
     await run_step(publish, connection=bus, topic=topic, key="gone", value=None)
@@ -213,6 +231,48 @@ async def test_an_unavailable_position_is_reported_and_skipped_only_on_request(s
     async with read(bus, topic, position="1", skip_lost=True) as source:
         assert await values(source, 1) == [3]
     assert len(source.warnings) == 1
+
+
+async def test_a_position_without_a_leader_epoch_continues_and_gains_one(server, bus, topic):
+    server.send(topic, [b"0", b"1"])
+    place = f"@{bus.cluster}.{(await bus.topic(topic)).id}"
+    async with read(bus, topic, position=f"1{place}") as source:
+        assert await values(source, 1) == [1]
+    assert source.position == f"2{place}.0"
+
+
+@pytest.mark.timeout(400)
+async def test_a_truncated_log_is_reported_even_if_it_has_grown_past_the_position():
+    with KafkaServer() as server:
+        added, sizes, positions = {"longer": 8, "shorter": 2, "whole": 1}, {}, {}
+        async with opened(Kafka(**server.plain())) as bus:
+            for topic in added:
+                server.create(topic)
+                log = server.folder / "data" / f"{topic}-0" / f"{0:020}.log"
+                server.send(topic, [b"old"] * 5)
+                sizes[log] = log.stat().st_size
+                server.send(topic, [b"old"] * 5)
+                async with read(bus, topic) as source:
+                    await source.take(10)
+                positions[topic] = source.position
+            unread = await start_position(bus, "longer", "latest")
+        server.kill()
+        for log in list(sizes)[:2]:
+            os.truncate(log, sizes[log])
+        server.start()
+        for topic, count in added.items():
+            server.wait_for(topic, 1)
+            server.send(topic, [b"%d" % n for n in range(count)])
+        async with opened(Kafka(**server.plain())) as bus, asyncio.timeout(60):
+            for topic, position in (*list(positions.items())[:2], ("longer", unread)):
+                with failing("position_lost", "offset 5"):
+                    async with read(bus, topic, position=position) as source:
+                        await source.take()
+                async with read(bus, topic, position=position, skip_lost=True) as source:
+                    assert await values(source, added[topic]) == list(range(added[topic]))
+                assert len(source.warnings) == 1
+            async with read(bus, "whole", position=positions["whole"]) as source:
+                assert await values(source, 1) == [0]
 
 
 async def test_retention_that_overtakes_a_stalled_trigger_is_reported(server, admin, bus, topic):

@@ -32,9 +32,11 @@ class KafkaServer(Broker):
         named = {name.replace("_", "."): value for name, value in more.items()}
         return {"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0, **named}
 
-    def create(self, topic: str, partitions: int = 1, replicas: int = 1) -> None:
+    def create(self, topic: str, partitions: int = 1, replicas: int = 1, **config: str) -> None:
         admin = AdminClient(self.settings())
-        admin.create_topics([NewTopic(topic, partitions, replicas)], operation_timeout=60)[topic].result()
+        named = {name.replace("_", "."): value for name, value in config.items()}
+        new = NewTopic(topic, partitions, replicas, config=named)
+        admin.create_topics([new], operation_timeout=60)[topic].result()
         self.wait_for(topic, partitions)
 
     def wait_for(self, topic: str, partitions: int) -> None:
