@@ -5,7 +5,7 @@ import pytest
 from node.worker.hosts.package_meters import unreported_meters
 from tests.packages.failures import connection_test_error, failing
 from tests.packages.servers.llm import GGUF, LLAMA, llama
-from tests.packages.servers.scripted import scripted
+from tests.packages.servers.scripted import ScriptedServer, scripted
 from tests.transcripts import transcribed
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_llm import Llm, chat, embed, extract
@@ -202,3 +202,55 @@ async def test_missing_or_invalid_token_counts_do_not_fail_the_step():
             server.body, ctx = chat_response(content="a") | {"usage": usage}, Context()
             await run_step(chat, prompt="a", connection=llm, ctx=ctx)
             assert ctx.meters == meters
+
+
+async def test_only_a_normal_finish_reason_gives_a_complete_response():
+    async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
+        for end, code in (("content_filter: RECITATION", "refused"), ("OTHER", "invalid_answer")):
+            server.body = {"choices": [{"message": {"content": "Half a"}, "finish_reason": end}]}
+            with failing(code):
+                await run_step(chat, prompt="a", partial=True, connection=llm)
+        for end in ("stop", "STOP", "eos", "", None):
+            server.body = {"choices": [{"message": {"content": "Whole."}, "finish_reason": end}]}
+            assert (await run_step(chat, prompt="a", connection=llm))["complete"]
+
+
+async def test_extraction_works_at_a_service_that_takes_only_strict_formats(monkeypatch):
+    answer = ScriptedServer.answer
+
+    async def only_strict(self, request):
+        shape = (await request.json()).get("response_format")
+        is_refused = shape and not shape["json_schema"].get("strict")
+        refusal = {"error": {"message": "response_format.json_schema.strict: Field required"}}
+        self.status, self.body = (
+            (400, refusal) if is_refused else (200, chat_response(content='{"kind": "bill"}'))
+        )
+        return await answer(self, request)
+
+    monkeypatch.setattr(ScriptedServer, "answer", only_strict)
+    nested = SHAPE | {"properties": {"kind": {"anyOf": [{"type": "string"}, {"type": "object"}]}}}
+    async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
+        for schema, requests in ((SHAPE, 1), (SHAPE | {"required": []}, 2), (nested, 2)):
+            server.bodies.clear()
+            got = await run_step(extract, prompt="a", schema=schema, connection=llm)
+            assert (got["value"], len(server.bodies)) == ({"kind": "bill"}, requests)
+
+
+async def test_reasoning_that_only_the_total_includes_counts_as_output():
+    usage = {"prompt_tokens": 8, "completion_tokens": 12, "total_tokens": 938}
+    async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
+        server.body = chat_response(content="a") | {"usage": usage}
+        got = await run_step(chat, prompt="a", connection=llm, ctx=(ctx := Context()))
+    assert ctx.meters == {"llm_tokens": 938, "llm_input_tokens": 8, "llm_output_tokens": 930}
+    assert got["tokens"] == {"input": 8, "output": 930}
+
+
+@pytest.mark.parametrize(
+    "text", ["API key not valid. Please pass a valid API key.", "Incorrect API key provided"]
+)
+async def test_a_wrong_key_is_recognized_under_the_status_400(text):
+    async with scripted(400, [{"error": {"code": 400, "message": text}}]) as server:
+        assert (await connection_test_error(Llm(url=server.url, token="a"))).field == "token"
+        async with opened(Llm(url=server.url, model="m")) as llm:
+            with failing("connection_failed", "token"):
+                await run_step(chat, prompt="a", connection=llm)

@@ -2,6 +2,7 @@
 
 import asyncio
 import gzip
+import hashlib
 import os
 from functools import partial
 from urllib.request import Request, urlopen
@@ -181,3 +182,33 @@ async def test_a_rejected_retry_leaves_the_earlier_attempt_in_doubt():
                 with failing("connection_failed", str(server.status)) as caught:
                     await run_step(function, key="a", connection=store, ctx=Context(attempt=2), **fields)
                 assert caught.value.retryable == (server.status == 429)
+
+
+async def test_a_store_that_ignores_preconditions_is_not_asked_to_overwrite():
+    async with scripted(200, "") as server, opened(S3(url=server.url, bucket="shop")) as store:
+        server.headers = {"etag": f'"{hashlib.md5(b"first", usedforsecurity=False).hexdigest()}"'}
+        with failing("already_exists") as caught:
+            await run_step(write, "second", key="a", overwrite=False, connection=store)
+        assert not is_in_doubt("s3.write", caught.value)
+        assert (await run_step(write, "first", key="a", overwrite=False, connection=store))["size"] == 5
+    assert [each.method for each in server.requests] == ["HEAD", "HEAD"]
+
+
+async def test_an_object_that_appears_after_the_check_is_not_overwritten(step, monkeypatch):
+    await step(write, "a", key="raced")
+    monkeypatch.setattr(thaiyyal_s3, "_existing_object", lambda *_: asyncio.sleep(0))
+    await step(write, "a", key="raced", overwrite=False)
+    with failing("already_exists"):
+        await step(write, "b", key="raced", overwrite=False)
+
+
+async def test_a_deletion_succeeds_if_the_store_reports_the_key_as_missing():
+    async with scripted(404) as server, opened(S3(url=server.url, bucket="shop")) as store:
+        server.body = "<Error><Code>NoSuchKey</Code><Message>No such key.</Message></Error>"
+        assert await run_step(delete, key="a", connection=store) == {"key": "a"}
+        for server.body, code in (
+            ("<Error><Code>NoSuchBucket</Code></Error>", "connection_failed"),
+            ("", "not_found"),
+        ):
+            with failing(code):
+                await run_step(delete, key="a", connection=store)

@@ -6,7 +6,9 @@ The steps count as reads, because their only side effect is their cost.
 from __future__ import annotations
 
 import json
+import re
 from base64 import b64encode
+from functools import partial as bind
 from typing import Any, Final, Literal, TypedDict
 
 from jsonschema import Draft202012Validator, FormatChecker, SchemaError, ValidationError
@@ -17,10 +19,19 @@ from thaiyyal import StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.sockets import excerpt
 from thaiyyal_llm.connection import Llm
+from thaiyyal_llm.metering import output_tokens
 
 texts_max: Final = 256  # Per `llm.embed` step. This many vectors of 4,096 numbers fill a result.
 
 _FORMATS: Final = FormatChecker(("date", "email", "uuid"))
+
+# The finish reasons of compatible services. A response with any other reason may be incomplete.
+_COMPLETE: Final = frozenset(
+    {"stop", "stop_sequence", "end_turn", "eos", "eos_token", "end", "complete", "completed", "normal"}
+)
+_CUT_OFF: Final = frozenset({"length", "model_length", "max_tokens", "model_context_window_exceeded"})
+_DECLINED: Final = ("content_filter", "refusal", "safety", "recitation", "sensitive", "guardrail")
+_FORMAT_REFUSED: Final = re.compile(r"response_format|json_schema|\bstrict\b")
 
 
 class Turn(TypedDict):
@@ -102,12 +113,13 @@ async def chat(
             text, refusal = _joined(parts, "text"), refusal or _joined(parts, "refusal")
     except (LookupError, TypeError, AttributeError):
         raise _unusable(f"the answer has no message ({excerpt(json.dumps(answer))})") from None
-    if refusal or end == "content_filter":
-        why = excerpt(str(refusal or "its content filter"))
+    end = str(end or "stop").lower()
+    if refusal or end.startswith(_DECLINED):  # Gemini appends the cause, as in `content_filter: RECITATION`.
+        why = excerpt(str(refusal or end))
         raise StepFailed(f"the model declines ({why}): change the prompt", code="refused", retryable=False)
-    if end in ("error", "abort", "insufficient_system_resource"):
-        raise _unusable(f"the service aborted its response ({end})")
-    is_cut = end in ("length", "model_length", "max_tokens")
+    is_cut = end in _CUT_OFF
+    if not is_cut and end not in _COMPLETE:
+        raise _unusable(f"the service aborted its response ({excerpt(end)})")
     if is_cut and not partial:
         why = "the answer was cut off: raise max_tokens, shorten the prompt, or ask for less"
         raise StepFailed(why, code="result_too_large", retryable=False)
@@ -152,18 +164,26 @@ async def extract(
         ) from None
     # A server that enforces the schema by a grammar does not show it to the model.
     told = f"Answer with JSON of this schema: {json.dumps(schema, ensure_ascii=False)}"
-    shape = {"type": "json_schema", "json_schema": {"name": "value", "schema": schema}}
-    reply = await chat(
+    strict = {"strict": True} if schema.get("type") == "object" and _is_closed(schema) else {}
+    shape = {"type": "json_schema", "json_schema": {"name": "value", "schema": schema, **strict}}
+    ask = bind(
+        chat,
         prompt=prompt,
         system=f"{system}\n\n{told}" if system else told,
         images=images,
         model=model,
         max_tokens=max_tokens,
         temperature=temperature,
-        options={"response_format": shape, **(options or {})},
         connection=connection,
         ctx=ctx,
     )
+    try:
+        reply = await ask(options={"response_format": shape, **(options or {})})
+    except StepFailed as error:
+        is_format_refused = error.code == "refused" and _FORMAT_REFUSED.search(error.message)
+        if not is_format_refused or "response_format" in (options or ()):
+            raise
+        reply = await ask(options=options)  # The prompt has the schema too, and the value is validated here.
     try:
         value = json.loads(reply["text"].strip().removeprefix("```json").strip("`"), parse_constant=int)
         # The empty registry prevents remote references from being fetched.
@@ -205,6 +225,20 @@ async def embed(*, texts: list[str], model: str | None = None, connection: Llm, 
         raise _unusable("the answer does not have a vector for each text") from None
 
 
+def _is_closed(part: Any) -> bool:
+    """Return whether each object in a schema requires all its properties and allows no others, as `strict` demands."""
+    if not isinstance(part, dict):
+        return not isinstance(part, list) or all(map(_is_closed, part))
+    fields, kind = part.get("properties", {}), part.get("type")
+    is_open = part.get("additionalProperties") is not False or set(part.get("required", ())) != set(fields)
+    if is_open and (fields or "object" in (kind or ())):
+        return False
+    named = [*fields.values(), *part.get("$defs", {}).values(), *part.get("definitions", {}).values()]
+    return _is_closed(
+        [*named, *(part.get(key) for key in ("items", "prefixItems", "anyOf", "oneOf", "allOf"))]
+    )
+
+
 def _image(file: bytes) -> dict[str, Any]:
     for start, kind in {b"\x89PNG": "png", b"\xff\xd8": "jpeg", b"GIF8": "gif", b"RIFF": "webp"}.items():
         if isinstance(file, bytes) and file.startswith(start):
@@ -223,7 +257,10 @@ def _joined(parts: list[Any], kind: str) -> str | None:
 
 def _tokens(answer: Any) -> Tokens:
     usage = answer.get("usage") or {}
-    return {"input": usage.get("prompt_tokens"), "output": usage.get("completion_tokens")}
+    return {
+        "input": usage.get("prompt_tokens"),
+        "output": round(output_tokens(usage)) or usage.get("completion_tokens"),
+    }
 
 
 def _unusable(why: str) -> StepFailed:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -25,6 +26,7 @@ from thaiyyal_llm.metering import meter_tokens
 answer_bytes_max: Final = 24 << 20  # Numbers are about three times larger in JSON than in a result.
 _PROBE_TIMEOUT_S: Final = 10
 _PROBE_BYTES_MAX: Final = 4096
+_WRONG_KEY: Final = re.compile(rb"(?i)api[ _]key[ _](not valid|invalid|expired)|(valid|incorrect) api key")
 
 
 class Llm(Connection):
@@ -77,8 +79,8 @@ class Llm(Connection):
         answer = await self.web.request("POST", str(url), self._headers, b"{}")
         if answer.status < 300:
             raise self.not_understood()
-        if answer.status not in (400, 422):
-            raise self.web.failure(answer, credential="token")
+        if answer.status not in (400, 422) or _is_key_refused(answer):
+            raise _failure(self.web, answer)
         return f"{self.web.host} takes requests, {self.web.security}"
 
     async def ask(
@@ -172,13 +174,25 @@ class _Transport(httpx2.AsyncBaseTransport):
             text = f"{self._web.host} answers 404 ({excerpt(answer.body)}): check model"
             raise StepFailed(text, code="not_found", retryable=False)
         if answer.status >= 300:
-            raise self._web.failure(answer, credential="token")
+            raise _failure(self._web, answer)
         return httpx2.Response(
             answer.status,
             headers={"content-type": "application/json"},
             content=answer.body,
             extensions={"is_native_ollama": is_ollama},
         )
+
+
+def _failure(web: Web, answer: Answer) -> StepFailed:
+    if _is_key_refused(answer):
+        text = f"{web.host} answers 400 ({excerpt(answer.body)}): check token"
+        return ConnectionFailed(text, field="token", retryable=False)
+    return web.failure(answer, credential="token")
+
+
+def _is_key_refused(answer: Answer) -> bool:
+    """Return whether the service reports a wrong API key with the status 400, as Gemini does."""
+    return answer.status == 400 and _WRONG_KEY.search(answer.body) is not None
 
 
 def _is_model_missing(answer: Answer) -> bool:

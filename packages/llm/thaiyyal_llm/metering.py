@@ -14,12 +14,19 @@ def meter_tokens(ctx: StepContext, response: Any) -> None:
     usage = response.get("usage") if isinstance(response, dict) else None
     if not isinstance(usage, dict):
         return
-    sent, received = _count(usage.get("prompt_tokens")), _count(usage.get("completion_tokens"))
-    # Some services report only a total, and some include reasoning tokens only in the total.
+    sent, received = _count(usage.get("prompt_tokens")), output_tokens(usage)
+    # Some services report only a total.
     total = max(_count(usage.get("total_tokens")), sent + received)
     for name, amount in (("llm_tokens", total), ("llm_input_tokens", sent), ("llm_output_tokens", received)):
         if amount:
             ctx.meter(name, amount)
+
+
+def output_tokens(usage: dict[str, Any]) -> float:
+    """Return the tokens that are billed as output. Some services count reasoning tokens only in the total."""
+    sent = _count(usage.get("prompt_tokens"))
+    remainder = _count(usage.get("total_tokens")) - sent if sent else 0.0
+    return max(_count(usage.get("completion_tokens")), remainder)
 
 
 def _count(value: Any) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import imaplib
+import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -22,6 +23,11 @@ from thaiyyal_kit.tls import SAID, Tls, context, not_offered
 from thaiyyal_mail.parsing import Content, head_bytes_max, parse, parse_head
 
 sessions_max: Final = 4  # Further steps wait. Servers allow about ten sessions per account.
+
+# The temporary refusals of a login: the codes of RFC 5530, and Gmail's wording.
+_BUSY: Final = re.compile(
+    r"(?i)\[(UNAVAILABLE|LIMIT|INUSE)\]|too many simultaneous|exceeded (command or )?bandwidth"
+)
 
 _T = TypeVar("_T")
 
@@ -156,7 +162,7 @@ class Session:
         try:
             (self.client.login if by_login else self.client.plain_login)(account.user, account.password)
         except imaplib.IMAP4.error as error:
-            if "[UNAVAILABLE]" in str(error) or isinstance(error.__context__, imaplib.IMAP4.abort):
+            if _BUSY.search(str(error)) or isinstance(error.__context__, imaplib.IMAP4.abort):
                 raise ConnectionFailed(
                     f"{account.host} does not accept logins now ({reason_of(error)}): try again"
                 ) from None

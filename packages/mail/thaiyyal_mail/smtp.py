@@ -161,7 +161,7 @@ async def send(
         reply_to: The address for replies.
         in_reply_to: The `message_id` of the email that this one replies to.
         headers: Additional headers, such as List-Unsubscribe.
-        partial: Send to the remaining recipients if the server rejects some of them.
+        partial: Send to the remaining recipients if the server permanently rejects some of them.
     """
     author = mailbox(sender or connection.sender or connection.user or "", "sender")
     shown = {
@@ -220,7 +220,8 @@ async def _address(
                 await client.rcpt(recipient)
             except aiosmtplib.SMTPRecipientRefused as error:
                 refused[recipient] = _said(error)
-                if not partial or len(refused) == len(recipients):
+                # After a temporary refusal, such as greylisting, a retry can still reach every recipient once.
+                if not partial or error.code < 500 or len(refused) == len(recipients):
                     raise _refusal(f"the recipient {recipient}", error) from None
     except aiosmtplib.SMTPSenderRefused as error:
         raise _refusal(f"a mail of {size:,} bytes from {sender}", error) from None

@@ -9,11 +9,12 @@ from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, TypedDict
 
-from thaiyyal import File, StepContext, StepFailed, step_type
+from thaiyyal import ConnectionFailed, File, StepContext, StepFailed, step_type
 from thaiyyal_kit import files
 from thaiyyal_kit.bounds import check_limit, invalid, result_bytes_max, rows_max, size_of, too_large
+from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.keys import repeating
-from thaiyyal_kit.sockets import excerpt
+from thaiyyal_kit.sockets import Unanswered, excerpt
 from thaiyyal_s3.connection import S3
 
 key_bytes_max: Final = 1024
@@ -128,9 +129,14 @@ async def write(
                 f"{name!r} is sent as a header: give a plain name, and one line of ASCII as its value"
             )
     md5, sha256 = hashlib.md5(body, usedforsecurity=False), hashlib.sha256(body).hexdigest()
+    hashes = (md5.hexdigest(), sha256)
     with repeating("the write", ctx):
+        # Some stores, such as Google Cloud Storage, ignore `If-None-Match` on a write.
+        got = None if overwrite else await _existing_object(connection, _checked(key))
+        if got is not None:
+            _check_identical(connection, key, got, hashes)
         try:
-            got = await connection.call(
+            got = got or await connection.call(
                 "put_object",
                 Key=_checked(key),
                 Body=body,
@@ -143,9 +149,9 @@ async def write(
         except StepFailed as error:
             if error.code != "already_exists":
                 raise
+        if got is None:  # The object was created after the check.
             got = await connection.call("head_object", Key=key)
-            if got["Metadata"].get("thaiyyal-sha256") != sha256 and got["ETag"].strip('"') != md5.hexdigest():
-                raise
+            _check_identical(connection, key, got, hashes)
     if "ETag" not in got:
         raise connection.not_understood()
     return {"key": key, "size": len(body), "etag": got["ETag"].strip('"')}
@@ -217,7 +223,13 @@ async def delete(*, key: str, connection: S3, ctx: StepContext) -> Named:
         key: The object key.
     """
     with repeating("the deletion", ctx):
-        await connection.call("delete_object", Key=_checked(key))
+        try:
+            await connection.call("delete_object", Key=_checked(key))
+        except StepFailed as error:
+            if (
+                error.code != "not_found" or "NoSuchKey" not in error.message
+            ):  # Google's response to a missing key.
+                raise
     return {"key": key}
 
 
@@ -244,6 +256,30 @@ async def link(
         "url": connection.client.generate_presigned_url(f"{method.lower()}_object", named, valid_s),
         "expires": expires,
     }
+
+
+async def _existing_object(connection: S3, key: str) -> Any:
+    """Return an object's metadata, or None if it is missing."""
+    try:
+        return await connection.call("head_object", Key=key)
+    except Unanswered as error:
+        raise no_effect(ConnectionFailed(f"the key could not be checked: {error.message}")) from None
+    except StepFailed as error:
+        # Amazon S3 responds to a missing key with 403, unless the caller may list the bucket.
+        is_hidden = error.code == "permission_denied" and "googleapis.com" not in (connection.url or "")
+        if error.code == "not_found" or is_hidden:
+            return None
+        raise
+
+
+def _check_identical(connection: S3, key: str, got: Any, hashes: tuple[str, str]) -> None:
+    """Raise StepFailed unless an existing object has the content with this MD5 and SHA-256."""
+    md5, sha256 = hashes
+    if "ETag" not in got:
+        raise connection.not_understood()
+    if got["Metadata"].get("thaiyyal-sha256") != sha256 and got["ETag"].strip('"') != md5:
+        text = f"{connection.bucket}/{key} has different content: choose another key, or set overwrite"
+        raise no_effect(StepFailed(text, code="already_exists", retryable=False))
 
 
 def _checked(key: str) -> str:

@@ -1,6 +1,8 @@
 """Tests the `mail.received` trigger and the IMAP steps against Dovecot."""
 
+import asyncio
 import uuid
+from contextlib import closing
 from datetime import UTC, datetime
 from functools import partial
 
@@ -178,3 +180,35 @@ async def test_connection_errors_name_their_field(server, mails):
 async def test_retrying_a_flag_on_a_missing_mail_leaves_the_earlier_attempt_in_doubt(imap):
     with failing("connection_failed", check=transcribed()):
         await run_step(mark, mail="INBOX:1:1", seen=True, connection=imap, ctx=Context(attempt=2))
+
+
+@pytest.mark.parametrize(
+    ("refusal", "is_temporary"),
+    [
+        ("[ALERT] Too many simultaneous connections. (Failure)", True),
+        ("[LIMIT] Maximum number of connections from user+IP exceeded", True),
+        ("[INUSE] Mailbox is locked", True),
+        ("[UNAVAILABLE] Temporary authentication failure.", True),
+        ("[AUTHENTICATIONFAILED] Invalid credentials (Failure)", False),
+        ("[ALERT] Application-specific password required (Failure)", False),
+    ],
+)
+async def test_a_busy_mailbox_is_not_reported_as_a_wrong_password(refusal, is_temporary):
+    async def serve(reader, writer):
+        with closing(writer):
+            writer.write(b"* OK here\r\n")
+            while line := await reader.readline():
+                tag, command = line.decode().split()[:2]
+                reply = (
+                    f"{tag} NO {refusal}"
+                    if command == "LOGIN"
+                    else f"* CAPABILITY IMAP4rev1\r\n{tag} OK done"
+                )
+                writer.write(f"{reply}\r\n".encode())
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as listening:
+        port = listening.sockets[0].getsockname()[1]
+        error = await connection_test_error(
+            Imap(host="127.0.0.1", port=port, user="a", password="b", tls="off")
+        )
+    assert (error.retryable, error.field == "password") == (is_temporary, not is_temporary)

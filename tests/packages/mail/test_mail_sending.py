@@ -167,6 +167,26 @@ async def test_only_a_mail_without_a_server_reply_is_in_doubt(last_words, code):
                 await run_step(send, to="b@example.test", subject="a", connection=smtp)
 
 
+async def test_a_deferred_recipient_fails_the_step_before_anything_is_sent():
+    commands = []
+
+    async def serve(reader, writer):
+        with closing(writer):
+            writer.write(b"220 here\r\n")
+            while line := await reader.readline():
+                commands.append(line)
+                writer.write(b"450 greylisted\r\n" if b"grey@" in line else b"250 ok\r\n")
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        fields = {"host": "127.0.0.1", "port": server.sockets[0].getsockname()[1], "sender": "a@example.test"}
+        async with opened(Smtp(**fields, tls="off")) as smtp:
+            to = ["b@example.test", "grey@example.test"]
+            with failing("unavailable", "grey@example.test") as caught:
+                await run_step(send, to=to, subject="a", partial=True, connection=smtp)
+    assert caught.value.retryable
+    assert b"DATA\r\n" not in commands
+
+
 async def test_an_attached_text_has_its_charset_and_the_name_that_it_was_read_by(server, sending):
     of_s3 = {"key": "out/a.csv", "file": None, "text": "ä", "size": 2, "next": None}
     sent = await sending(attachments=[of_s3, File(b"\xe4", "text/csv; charset=windows-1252", "b.csv")])
