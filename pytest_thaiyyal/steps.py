@@ -25,6 +25,7 @@ from node.language.messages import SegmentResult, Task, try_number_of
 from node.language.mocks.sample_steps import sample_link
 from node.language.plan import Plan
 from node.language.runtime.executor import run_segment
+from node.language.spelling import likely_spelling
 from node.language.steps import base
 from node.language.v2.expressions.scope import SampleSecrets
 from node.language.v2.steps.http_response_bodies import body_value
@@ -81,6 +82,23 @@ class TaskRunner:
                 )
         self.world.register(workflow_id, compiled)
         return compiled
+
+    def check_no_misspelled_mock(self, call: Call) -> None:
+        """Fail before a real step runs, if a mock that matches nothing seems to be meant for it."""
+        __tracebackhide__ = True
+        known = {
+            "http",
+            *step_types.registered(),
+            *workflows.registered(),
+            *(each.name for each in self.calls),
+        }
+        for plan in self.plans.values():
+            known.update(plan.definition.step_types, (step.id for step in plan.steps))
+        for name in self.mocks.keys() - known:
+            if meant := likely_spelling(name, (call.name, call.step_id)):
+                fail(
+                    f"the mock {name!r} matches no step, so the real step would run. Did you mean {meant!r}?"
+                )
 
     def wait_for(self, awaitable: Awaitable[T], timeout_s: float | None) -> T:
         """Run a step's coroutine in real time, on an event loop that all steps of the test share."""
@@ -182,6 +200,7 @@ class _TaskRun:
             return self._value(name, self._respond(mock, call, ctx))
         if own is None:
             self._fail_unmocked(call, f"runs the integration step {name}")
+        self._runner.check_no_misspelled_mock(call)
         return self._value(name, self._invoke(lambda: call_step(own, given, data, None, ctx)))
 
     async def _send(self, request: base.HttpRequest) -> base.HttpResponse:

@@ -107,6 +107,25 @@ def test_a_function_cannot_catch_a_missing_mock(engine):
     assert engine.run(fetch) == [404, {"error": "unknown"}]
 
 
+def test_a_misspelled_mock_fails_the_test_before_the_real_step_runs(engine):
+    charged = []
+
+    @step_type("charge")
+    def charge() -> None:
+        charged.append(1)
+
+    @workflow
+    async def pay(ctx):
+        await ctx.call(charge)
+
+    engine.mock("shipping", "a child that has not started")
+    engine.run(pay)
+    engine.mock("chrage", None)
+    with pytest.raises(Failed, match=r"'chrage' matches no step.*Did you mean 'charge'"):
+        engine.run(pay)
+    assert charged == [1]
+
+
 def test_the_delays_of_mocks_decide_a_race(engine):
     @workflow
     async def fastest(ctx):
