@@ -11,7 +11,7 @@ from gossip.errors import GossipError
 from gossip.errors import SettingsInvalid as GossipSettingsInvalid
 from node.api.tls import ApiTlsInvalid
 from node.coordinator.state.feature_levels import LevelUnknown
-from node.coordinator.state.store.sqlite import StoreDamaged
+from node.coordinator.state.store.sqlite import SqliteUnsupported, StoreDamaged
 from node.errors import ThaiyyalError
 from node.identity.authority import AuthorityInvalid
 from node.identity.external_pki import ExternalPkiInvalid
@@ -52,6 +52,7 @@ _SETTINGS: Final = (
     ExternalPkiInvalid,
     RaftSettingsInvalid,
     SiteRefused,
+    SqliteUnsupported,
     StepTypesInvalid,
     TokenInvalid,
     TracingUnavailable,

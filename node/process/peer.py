@@ -42,6 +42,7 @@ from node.api.auth.oidc_client import OidcClient
 from node.api.dependencies import ApiDependencies
 from node.api.tls import check_files, identity_of_certificate
 from node.coordinator.payload_validation import check_payload
+from node.coordinator.state.store.sqlite import check_library
 from node.errors import ThaiyyalError
 from node.features.api import Api
 from node.identity.identity import load_identity
@@ -180,6 +181,7 @@ class Peer:
     async def _establish(self) -> LocalNodeInfo:
         """Determine this node's identity and cluster address."""
         settings, cluster = self._settings, self._settings.cluster
+        check_library()
         await asyncio.to_thread(check_ports, settings)  # before anything is founded, or a token is spent
         _log_data_dir(settings)
         port = cluster.port or free_port(cluster.host)

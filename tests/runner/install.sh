@@ -29,6 +29,7 @@ install_program() {
   node-red-examples) once node-red-examples node_red_examples ;;
   oidc-provider) once oauth npm_package oidc-provider@9.16.1 ;;
   ollama) once ollama conda_environment 'ollama=0.24.0=cpu*' && once gguf python_packages gguf==0.19.0 ;;
+  old-sqlite) once sqlite-3.26 conda_environment sqlite=3.26.0 ;; # The version of RHEL 8.
   pm4py) once pm4py python_packages pm4py==2.7.23.11 polars==2.2.0 && once logs npm_package pm4js@0.0.28 ;;
   pgbouncer) unpack usr/sbin/pgbouncer pgbouncer libc-ares2 libevent-2.1-7 ;;
   postgraphile) once graphql npm_package postgraphile@4.14.1 ;;

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import shutil
 import sqlite3
 from contextlib import closing
@@ -42,6 +43,11 @@ async def db(connect, path):
 class TestAsOtherDatabases(AnyDatabase):
     numbers = NUMBERS
     megabyte = "hex(zeroblob(500000))"
+
+    @pytest.fixture(autouse=True)
+    def _skip_without_returning(self, request):
+        if sqlite3.sqlite_version_info < (3, 35) and " returning " in inspect.getsource(request.function):
+            pytest.skip("the test's own SQL needs SQLite 3.35")
 
 
 async def test_an_object_that_looks_like_a_wrapper_is_never_unwrapped(db):
@@ -95,7 +101,7 @@ async def test_sql_reaches_no_other_file(db, tmp_path):
     pool, other = db.connection.pool, tmp_path / "other"
     for sql in (
         f"attach '{other}' as other",
-        f"vacuum into '{other}'",
+        *([f"vacuum into '{other}'"] if sqlite3.sqlite_version_info >= (3, 27) else []),
         f"select load_extension('{other}')",
         f"explain pragma temp_store_directory = '{tmp_path}'",
     ):
@@ -134,6 +140,7 @@ async def test_a_file_that_was_replaced_is_opened_anew(db, path):
     assert await db.column() == ["b"]
 
 
+@pytest.mark.skipif(sqlite3.sqlite_version_info < (3, 31), reason="generated columns need SQLite 3.31")
 async def test_a_trigger_with_text_columns_keeps_generated_columns(db):
     await db.execute("alter table items add twice as (2 * n); insert into items (n) values (4)")
     async with db.rows(text_columns=["n"]) as rows:

@@ -77,7 +77,7 @@ class AnalyticsBacklogStore:
             until = max(until or 0.0, execute(recent).fetchone()[0] or 0.0)
             execute(
                 "INSERT INTO untaken_older VALUES (1, ?1, ?2, ?3, NULL, NULL) "
-                "ON CONFLICT DO UPDATE SET noted_index = ?1, below = ?2, until = ?3",
+                "ON CONFLICT (one) DO UPDATE SET noted_index = ?1, below = ?2, until = ?3",
                 (applied_index, 0 if last is None else last + 1, until),
             )
         self._note = execute("SELECT coalesce(max(note), 0) FROM untaken").fetchone()[0]

@@ -169,7 +169,7 @@ class LiveStore:
 
     def sleeping_recordings(self) -> Iterator[int]:
         """Yield the recordings of the sleeping executions."""
-        query = "SELECT iif(recording, recording, number) FROM sleeping"
+        query = "SELECT CASE WHEN recording THEN recording ELSE number END FROM sleeping"
         return (number for (number,) in self._connection.execute(query))
 
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:

@@ -1,16 +1,23 @@
-"""SQLite helpers that both stores share."""
+"""SQLite helpers that both stores share.
+
+Every statement must work on `VERSION_MIN`, which has no `RETURNING`, `iif`, `UPDATE … FROM`, `FILTER`, `NULLS LAST`,
+`DROP COLUMN`, `->>` or upsert without a conflict target. The shard `old-sqlite` tests this.
+"""
 
 from __future__ import annotations
 
 import os
 import sqlite3
 from collections.abc import Sequence
+from contextlib import closing
 from itertools import chain
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final
 
 from node.errors import ThaiyyalError
+
+VERSION_MIN: Final = (3, 26)  # that of RHEL 8
 
 _ROWS_AT_ONCE: Final = (128, 16, 1)  # few sizes: each statement is compiled once
 _BYTES_AT_ONCE: Final = 512 * 1024  # a compiled statement keeps a copy of its last values
@@ -21,6 +28,29 @@ class StoreDamaged(ThaiyyalError):
 
     code = "store_damaged"
     definite = True
+
+
+class SqliteUnsupported(ThaiyyalError):
+    """Raised if Python's SQLite library is too old, or was built without the JSON functions."""
+
+    code = "sqlite_unsupported"
+    definite = True
+
+
+def check_library() -> None:
+    """Raise `SqliteUnsupported` unless the stores can run on this SQLite library."""
+    lacks = ""
+    with closing(sqlite3.connect(":memory:")) as connection:
+        try:
+            connection.execute("SELECT * FROM json_each('[]')")
+        except sqlite3.OperationalError:
+            lacks = " without JSON functions"
+    if lacks or sqlite3.sqlite_version_info < VERSION_MIN:
+        raise SqliteUnsupported(
+            f"this Python has SQLite {sqlite3.sqlite_version}{lacks}, but the node needs "
+            f"{'.'.join(map(str, VERSION_MIN))} or newer with JSON functions; use another Python, or the single-file "
+            "executable, which includes SQLite"
+        )
 
 
 def open_database(
@@ -85,9 +115,12 @@ def insert_rows(
         return
     placeholders = f"({', '.join('?' * len(rows[0]))})"
     sizes = [] if blob is None else list(map(len, map(itemgetter(blob), rows)))
+    # The default limit is 999 variables before SQLite 3.32.
+    rows_max = connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER) // len(rows[0])
+    counts = [min(count, rows_max) for count in _ROWS_AT_ONCE]
     at = 0
     while at < len(rows):
-        for count in _ROWS_AT_ONCE:
+        for count in counts:
             if at + count <= len(rows) and sum(sizes[at : at + count]) <= _BYTES_AT_ONCE:
                 break
         values = [*chain.from_iterable(rows[at : at + count])]

@@ -41,7 +41,10 @@ def rebuild(connection: sqlite3.Connection, path: Path, is_cancelled: Callable[[
     try:
         os.close(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))
         connection.set_progress_handler(is_cancelled, _STEPS_AT_ONCE)
-        connection.execute("VACUUM INTO ?", (str(copy.absolute()),))
+        if sqlite3.sqlite_version_info >= (3, 27):
+            connection.execute("VACUUM INTO ?", (str(copy.absolute()),))
+        else:
+            _copy_rows(path, copy, is_cancelled)
         with closing(sqlite3.connect(copy)) as source:
             source.backup(connection, pages=_PAGES_AT_ONCE, progress=check_cancelled)
     finally:
@@ -49,6 +52,29 @@ def rebuild(connection: sqlite3.Connection, path: Path, is_cancelled: Callable[[
         drop_rebuilt(path)
         empty_wal(connection, path)  # after a failure too: it may be as big as the file
     connection.execute("PRAGMA shrink_memory")
+
+
+def _copy_rows(path: Path, copy: Path, is_cancelled: Callable[[], bool]) -> None:
+    """Write the schema, settings and rows of a database to an empty file, as `VACUUM INTO` does."""
+    with closing(sqlite3.connect(copy.absolute().as_uri(), uri=True, isolation_level=None)) as target:
+        target.execute("ATTACH ? AS source", (f"{path.resolve().as_uri()}?mode=ro",))
+        for name in ("page_size", "auto_vacuum", "user_version"):
+            (value,) = target.execute(f"PRAGMA source.{name}").fetchone()
+            target.execute(f"PRAGMA main.{name}={value}")
+        target.executescript("PRAGMA main.journal_mode=OFF; PRAGMA main.synchronous=OFF; BEGIN")
+        target.set_progress_handler(is_cancelled, _STEPS_AT_ONCE)
+        query = (
+            "SELECT type, name, sql FROM source.sqlite_master WHERE name NOT GLOB 'sqlite_*' ORDER BY rowid"
+        )
+        schema = target.execute(query).fetchall()
+        # Indexes come before the rows, so that they are copied without sorting. Triggers must not fire.
+        for wanted in ("table", "index", "rows", "view", "trigger"):
+            for kind, name, sql in schema:
+                if kind == wanted:
+                    target.execute(sql)
+                elif (kind, wanted) == ("table", "rows"):
+                    target.execute(f'INSERT INTO main."{name}" SELECT * FROM source."{name}"')  # noqa: S608 - our own names
+        target.execute("COMMIT")
 
 
 def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:

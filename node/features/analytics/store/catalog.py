@@ -234,7 +234,8 @@ class WritablePartCatalog(PartCatalog):
         row = (*where, part.bytes, part.executions, part.number_sum, now, _encode(part), numbers.encoded())
         self.connection.execute("INSERT INTO parts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
         self.connection.executemany(
-            "INSERT INTO workflows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET day = max(day, excluded.day)",
+            "INSERT INTO workflows VALUES (?, ?, ?) "
+            "ON CONFLICT (tenant, workflow) DO UPDATE SET day = max(day, excluded.day)",
             [(part.tenant, workflow, 1 << 40 if part.log else part.day) for workflow in workflows],
         )
 

@@ -85,7 +85,8 @@ class PartStore:
             return [], []
         with self.catalog.transaction():
             self.catalog.connection.executemany(
-                "INSERT INTO retried VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET number = max(number, excluded.number)",
+                "INSERT INTO retried VALUES (?, ?, ?) "
+                "ON CONFLICT (id) DO UPDATE SET number = max(number, excluded.number)",
                 [(id, number, day_of(self.context.now)) for id, number, _ in retried],
             )
         self.connection.execute(

@@ -31,3 +31,11 @@ def test_a_big_row_has_a_statement_of_its_own_and_small_ones_share(connection):
     insert_rows(connection, PUT, rows, blob=1)
     assert [statement.count("(") for statement in statements] == [16, 1, 128]
     assert connection.execute("SELECT * FROM rows").fetchall() == rows
+
+
+def test_wide_rows_stay_within_the_variable_limit_of_old_libraries(connection):
+    connection.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, 999)
+    connection.execute("CREATE TABLE wide (a, b, c, d, e, f, g, h, i)")
+    rows = [(at,) * 9 for at in range(300)]
+    insert_rows(connection, "INSERT INTO wide VALUES {}", rows, blob=None)
+    assert connection.execute("SELECT * FROM wide").fetchall() == rows
