@@ -72,10 +72,7 @@ def print_summary(
     if keys:
         click.echo(f"{_summary_line(*keys)}: the keys for personal data; verified")
     if left_out := summary.header.audit_left_out:
-        note(
-            f"warning: {left_out} audit records are neither archived nor in this file; "
-            "`cluster backup --with-audit` includes them"
-        )
+        note(f"warning: {left_out} audit records are neither archived nor in this file")
 
 
 def _parts(summary: Any) -> tuple[Any, ...]:

@@ -64,7 +64,8 @@ def _check_disk_space(status: Mapping[str, Any], now: datetime) -> HealthFinding
         "audit log",
         "warn",
         f"{text}; {disk_text(disk['unarchived_bytes'])} is not archived",
-        f"At the limit, the oldest records are lost. {first}, or raise `--audit-disk` and free disk space.",
+        "A full disk rejects starts, and at a limit of `--audit-disk` the oldest records are deleted. "
+        f"{first}, or add space.",
     )
 
 

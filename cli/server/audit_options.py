@@ -36,7 +36,9 @@ def _authority(context: click.Context, parameter: click.Parameter, value: str | 
     return value.strip()
 
 
-def _size(context: click.Context, parameter: click.Parameter, value: str) -> int:
+def _size(context: click.Context, parameter: click.Parameter, value: str | None) -> int:
+    if value is None:
+        return 0
     found = _SIZE.fullmatch(value.strip())
     size = 0
     if found is not None:
@@ -65,10 +67,8 @@ audit_options: Final = option_group(
     click.option(
         "--audit-disk",
         metavar="SIZE",
-        default="20GB",
-        show_default=True,
         callback=_size,
-        help="Disk space for the audit log on each voter. When it is full, archived segments are deleted first, "
-        "and then the oldest.",
+        help="Limit the audit log on each voter to this size, by deleting archived segments first, and then the "
+        "oldest. By default, records are deleted only when their retention period ends.",
     ),
 )

@@ -360,9 +360,13 @@ class Coordinator:
         return self.replica.state
 
     def serves(self, tenant: str) -> bool:
-        """Return whether background work may act on the tenant's rows. It must skip a tenant that is moving."""
-        homes = self.replica.state.tenant_homes
-        return homes.serves(tenant) and tenant not in homes.unconfirmed
+        """Return whether background work may act on the tenant's rows.
+
+        It must skip a tenant that is moving, and all tenants while the cluster is paused.
+        """
+        state = self.replica.state
+        homes = state.tenant_homes
+        return homes.serves(tenant) and tenant not in homes.unconfirmed and not state.pause
 
     @property
     def payloads(self) -> PayloadTable:

@@ -130,11 +130,10 @@ class Settings:
     audit_keep_s: float = 365 * 86_400.0
     """Time for which audit records are retained. Most audit standards require the default of one year."""
     audit_keep_max: int = 0
-    """Maximum audit records retained; 0 retains as many as fit in `audit_disk_bytes`. Each execution start adds one
-    record."""
-    audit_disk_bytes: int = 20 * 10**9
-    """Disk space for audit segments on this node, about five days at 1,000 starts per second. Archived segments are
-    deleted first, then the oldest."""
+    """Maximum audit records retained, or 0 for no limit. Each execution start adds one record."""
+    audit_disk_bytes: int = 0
+    """Maximum size of the audit segments on this node, or 0 for no limit. At the limit, archived segments are deleted
+    first, then the oldest."""
     audit_segment_max: int = AUDIT_SEGMENT_RECORDS_MAX
     """Number of records at which an audit segment is closed before its hour ends. The default is also the maximum."""
     audit_archive: str = ""
@@ -240,12 +239,16 @@ class Settings:
     def audit_rows_max(self) -> int:
         """Maximum number of audit records in history.db, at 400 bytes each.
 
-        The default is reached only while no segments are finalized. A configured `audit_keep_max` applies exactly,
-        unless records must wait for an archive.
+        A configured `audit_keep_max` applies exactly, unless records must wait for an archive. The limit that follows
+        from `audit_disk_bytes` is reached only while no segments are finalized.
         """
         if self.audit_keep_max and not self.audit_archive:
             return self.audit_keep_max
-        return max(self.audit_keep_max, 20_000_000, self.audit_disk_bytes // 400)
+        return max(
+            self.audit_keep_max,
+            20_000_000,
+            self.audit_disk_bytes // 400 if self.audit_disk_bytes else 1 << 62,
+        )
 
 
 FLOW_LIMITS: Final = (

@@ -94,6 +94,11 @@ def test_a_backup_is_restored(tmp_path, level):
         for token in client.access.tokens():  # The checks log in with the tokens of the backup.
             if token.suspended:
                 client.access.confirm_token(token.id)
+        paused = eventually(
+            lambda: (found := client.cluster.pause_status()).unavailable_partitions == () and found
+        )
+        assert len(paused.paused) == len(client.partitions.list())
+        assert client.cluster.resume(repeat_writes=True).paused == ()
         for name in (
             "audit",
             "executions",

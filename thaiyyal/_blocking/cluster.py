@@ -6,12 +6,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal
 
-from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
-from thaiyyal.api.cluster import Cluster, ClusterCalls, JoinToken, Member, TokenRole
+from thaiyyal.api.cluster import (
+    Cluster,
+    ClusterCalls,
+    ClusterPause,
+    JoinToken,
+    Member,
+    PendingWrites,
+    TokenRole,
+)
 
 
-@with_old_names("ClusterCalls")
 class SyncCluster(BlockingCalls):
     """The blocking version of `ClusterCalls`. Callbacks run in the thread of the client."""
 
@@ -90,12 +96,27 @@ class SyncCluster(BlockingCalls):
         """
         return self._wait(self._calls.replace_trust(what, finish=finish))
 
+    def pause_status(self) -> ClusterPause:
+        """Return the partitions that are paused after a restore or recovery."""
+        return self._wait(self._calls.pause_status())
+
+    def pending_writes(self, *, partition: str = "default") -> tuple[PendingWrites, ...]:
+        """List all executions of a paused partition that would send a write once it is resumed."""
+        return self._wait(self._calls.pending_writes(partition=partition))
+
+    def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
+        """Resume a restored or recovered cluster, or one partition, and return what is still paused.
+
+        Without `repeat_writes`, the call fails with `conflict` if there are `pending_writes`.
+        """
+        return self._wait(self._calls.resume(repeat_writes=repeat_writes, partition=partition))
+
     def backup(
         self,
         *,
         keys: Callable[[bytes], object] | None = None,
-        with_audit: bool = False,
-        with_logs: bool = False,
+        with_audit: bool = True,
+        with_logs: bool = True,
         partition: str | None = None,
     ) -> Iterator[bytes]:
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
@@ -103,7 +124,7 @@ class SyncCluster(BlockingCalls):
         Classified data in the backup can be decrypted only with a key file. If the cluster has such keys, the file is
         passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
 
-        `with_audit` includes the audit log segments instead of only their names. `with_logs` includes the step logs.
+        Without `with_audit`, the backup has at most the last hour of the audit log. `with_logs` includes the step logs.
 
         The backup has all partitions except those whose data must stay within some regions. Back up each of those with
         `partition`, through a node in its region.

@@ -20,8 +20,8 @@ from urllib.parse import quote
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.paging import all_items
 from thaiyyal.api.backup import KEYS_HEADER, BackupSplitter
-from thaiyyal.errors import ApiError
 from thaiyyal.models import ExpectedTime
 
 TokenRole = Literal["voter", "worker", "any"]
@@ -132,6 +132,33 @@ class JoinToken:
 
 
 @with_old_names("ClusterCalls")
+@dataclass(frozen=True, slots=True)
+class PausedPartition:
+    """A partition that is paused. `since` is the time of its last change before the restore or recovery."""
+
+    name: str
+    since: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterPause:
+    """The partitions that are paused after a restore or recovery, and those that did not respond."""
+
+    paused: tuple[PausedPartition, ...]
+    unavailable_partitions: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class PendingWrites:
+    """An execution of a paused cluster, with the writes that it would send next."""
+
+    id: str
+    tenant: str
+    workflow_id: str | None
+    created_at: str
+    steps: tuple[str, ...]
+
+
 class ClusterCalls:
     """The methods of `client.cluster`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -242,12 +269,29 @@ class ClusterCalls:
         body = {"replace": what, "finish": finish}
         return str((await self._connection.call("POST", "/v1/cluster/trust", body=body))["trust"])
 
+    async def pause_status(self) -> ClusterPause:
+        """Return the partitions that are paused after a restore or recovery."""
+        return decode(ClusterPause, await self._connection.call("GET", "/v1/cluster/pause"))
+
+    async def pending_writes(self, *, partition: str = "default") -> tuple[PendingWrites, ...]:
+        """List all executions of a paused partition that would send a write once it is resumed."""
+        query = {"partition": partition, "limit": "500"}
+        return decode_all(PendingWrites, await all_items(self._connection, "/v1/cluster/pause/writes", query))
+
+    async def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
+        """Resume a restored or recovered cluster, or one partition, and return what is still paused.
+
+        Without `repeat_writes`, the call fails with `conflict` if there are `pending_writes`.
+        """
+        body = {"repeat_writes": repeat_writes, "partition": partition}
+        return decode(ClusterPause, await self._connection.call("POST", "/v1/cluster/resume", body=body))
+
     def backup(
         self,
         *,
         keys: Callable[[bytes], object] | None = None,
-        with_audit: bool = False,
-        with_logs: bool = False,
+        with_audit: bool = True,
+        with_logs: bool = True,
         partition: str | None = None,
     ) -> AsyncIterator[bytes]:
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
@@ -255,14 +299,12 @@ class ClusterCalls:
         Classified data in the backup can be decrypted only with a key file. If the cluster has such keys, the file is
         passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
 
-        `with_audit` includes the audit log segments instead of only their names. `with_logs` includes the step logs.
+        Without `with_audit`, the backup has at most the last hour of the audit log. `with_logs` includes the step logs.
 
         The backup has all partitions except those whose data must stay within some regions. Back up each of those with
         `partition`, through a node in its region.
         """
-        query = {"audit": "1"} if with_audit else {}
-        if with_logs:
-            query["logs"] = "1"
+        query = {"audit": str(int(with_audit)), "logs": str(int(with_logs))}
         if partition:
             query["partition"] = partition
         if keys is None:
@@ -280,15 +322,9 @@ class ClusterCalls:
     async def _backup_with_keys(
         self, splitter: BackupSplitter, query: dict[str, str]
     ) -> AsyncIterator[bytes]:
-        try:
-            async for part in self._backup_chunks({"keys": "1", **query}):
-                if rest := splitter.take(part):
-                    yield rest
-        except ApiError as error:
-            if error.status != 400 or query:
-                raise
-            async for part in self.backup():  # an older release, which has no such keys
-                yield part
+        async for part in self._backup_chunks({"keys": "1", **query}):
+            if rest := splitter.take(part):
+                yield rest
 
 
 def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:

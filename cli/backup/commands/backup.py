@@ -1,7 +1,7 @@
 """Back up a running cluster to FILE.
 
-The backup contains executions, history, workflows, named HTTP clients and the hashes of API tokens. It contains no node
-keys, members or join tokens. The keys for personal data are written to FILE.keys.
+The backup contains executions, history, workflows, connections, the audit log, step logs and the hashes of API tokens.
+It contains no node keys, members or join tokens. The keys for personal data are written to FILE.keys.
 
 It includes all partitions, except those that were created with --within. Back up each of those with --partition, in its
 region.
@@ -50,8 +50,13 @@ _REASON_BYTES_MAX: Final = 4096
 @click.command()
 @click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
 @click.option("--force", is_flag=True, help="Replace FILE and FILE.keys if they exist.")
-@click.option("--with-audit", is_flag=True, help="Include the audit log's segments, not only their names.")
-@click.option("--with-logs", is_flag=True, help="Include the step logs, which can take up to 1 GiB.")
+@click.option(
+    "--with-audit/--without-audit", default=True,
+    help="Include the audit log (the default), or only its last hour at most.",
+)  # fmt: skip
+@click.option(
+    "--with-logs/--without-logs", default=True, help="Include the step logs (the default), up to 1 GiB."
+)
 @partition_option("Back up only this partition.")
 @node_option
 @json_option

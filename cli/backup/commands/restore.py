@@ -1,7 +1,9 @@
 """Create the data directory of a new cluster from a backup. FILE is verified before anything is written.
 
-The command lists what it restored and what it did not. API tokens and temporary grants are suspended until an admin
-runs `access reactivate`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
+The command lists what it restored and what it did not. Start the cluster with `start --data-dir DIR`, and join the
+other nodes with new join tokens. Executions and triggers are paused until an admin runs `cluster resume`, so you can
+safely test a restore. API tokens and temporary grants are suspended until an admin runs `access reactivate`.
+
 Personal data needs a key file. Use the newest one, so that erased data does not come back.
 
 To add the backup of one partition to a cluster, give the data directory of a stopped node in the partition's region.
@@ -34,6 +36,7 @@ PARENT = "cluster"
 
 _HEADINGS: Final = {
     "restored": "restored",
+    "paused": "paused until an admin runs `cluster resume`",
     "suspended": "suspended until an admin reactivates them",
     "review": "restored and active, even if revoked or replaced after the backup",
     "not_restored": "left out",
@@ -102,6 +105,7 @@ def command(
         if (restored := found.header.partition).number:
             note(_partition_note(restored, is_member=is_member))
         note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}")
+        note("unless this is only a test, continue its work with: thaiyyal-node cluster resume")
         if any(item.status == "suspended" for item in items):
             note(
                 "then, as the user that runs the node, review `thaiyyal-node access tokens list` and `access grants`, "

@@ -20,8 +20,8 @@ from cli.partitions.output import print_partitions
 from cli.regions.output import status_line, verdict_style
 from cli.ui.hints import with_node
 from cli.ui.output import note, one_line, out_console, print_json, print_table, value_text
-from node.feature_levels import LEVEL_0_23
-from thaiyyal.api.cluster import Cluster
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from thaiyyal.api.cluster import Cluster, PausedPartition
 from thaiyyal.client import ApiError, Unreachable
 
 SECTION = "Everyday commands"
@@ -44,12 +44,18 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
         missing = error.detail or error.title
     except Unreachable as error:
         missing = str(error)
+    paused = _paused_partitions(addresses, cluster)
     if as_json:
         state = dict(cluster.raw) if cluster is not None else {"missing": missing}
-        print_json({**status, "cluster_state": state})
+        print_json({**status, "cluster_state": state, "paused_partitions": [each.name for each in paused]})
         return
     if cluster is not None:
         print_fault_tolerance(cluster)
+        if paused:
+            names = ", ".join(each.name for each in paused)
+            what = "the cluster is paused" + ("" if names == "default" else f" (partitions: {names})")
+            text = f"{what} after a restore or recovery; to continue its work: thaiyyal-node cluster resume"
+            out_console().print(Text(with_node(text), style="red"))
         if status.get("region"):
             print_regions(addresses)
         print_other_partitions(addresses, cluster)
@@ -64,6 +70,17 @@ def command(addresses: list[str], as_json: bool, everything: bool) -> None:
     print_table(("WHAT", "VALUE"), rows, whole=("VALUE",))
     if not everything:
         note("For all statistics: thaiyyal-node status --all")
+
+
+def _paused_partitions(addresses: list[str], cluster: Cluster | None) -> tuple[PausedPartition, ...]:
+    if cluster is None or cluster.feature_level < LEVEL_0_24:
+        return ()
+    try:
+        return call_node(
+            addresses, lambda client: client.cluster.pause_status(), retry=WAIT_FOR_DIAGNOSIS
+        ).paused
+    except (ApiError, Unreachable):
+        return ()
 
 
 def print_fault_tolerance(cluster: Cluster) -> None:

@@ -47,7 +47,7 @@ from node.coordinator.leader.scheduling.placement import (
 )
 from node.coordinator.leader.scheduling.queue_demand import DemandTracker
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
-from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.scheduling.scheduler import ALL_QUEUES, Scheduler
 from node.coordinator.leader.sleep_timers import SleepTimers
 from node.coordinator.leader.tenant_handover import TenantHandover
 from node.coordinator.leader.timer_service import TimerService
@@ -226,7 +226,7 @@ class Leader:
         self._clear()
         self.proposer.open(journal)
         self.placement.lead()
-        self.scheduler.paused_queues = state.paused_queues
+        self._obey_pauses()
         if state.limits != (limits := self._settings.limits.at_level(state.level)):
             self.proposer.submit(c.Configure(limits))
         ready, timers = outstanding(state)
@@ -242,11 +242,30 @@ class Leader:
                 "timers": len(timers),
             },
         )
+        if state.pause:
+            log.warning(
+                "the cluster is paused after a restore or recovery, so no step or trigger runs",
+                extra={"event": "coordinator.paused", "what_to_type": "thaiyyal-node cluster resume"},
+            )
         self.timers.set(timers)
         self._resume_waiting_work(ROW_TIMERS_DELAY_S)
         self.dispatcher.schedule()
         for listener in self.on_leadership_change:
             listener(True)
+
+    def _obey_pauses(self) -> None:
+        """Make the scheduler and the timers follow the paused queues, and a pause of the whole cluster."""
+        state = self._replica.state
+        self.scheduler.paused_queues = ALL_QUEUES if state.pause else state.paused_queues
+        self.timers.set_paused(bool(state.pause))
+
+    def _on_pause_changed(self) -> None:
+        self._obey_pauses()
+        self.scheduler.needs_sized_pass = True
+        self.dispatcher.schedule()
+        self._reload()
+        for listener in self.on_tenants_changed:
+            listener()
 
     def _resume_waiting_work(self, row_timers_delay_s: float) -> None:
         """Watch the sleeping executions, the timers of rows and the breakers. Repeating this is harmless."""
@@ -363,9 +382,10 @@ class Leader:
                     self.definition_cleaner.on_drop_applied(item.command)
 
     def _perform_effects(self, fx: Effects) -> None:
-        # A snapshot has replaced the collection.
-        if self.scheduler.paused_queues is not self._replica.state.paused_queues:
-            self.scheduler.paused_queues = self._replica.state.paused_queues
+        state = self._replica.state
+        # A pause has started or ended, or a snapshot has replaced the collection.
+        if self.scheduler.paused_queues is not (ALL_QUEUES if state.pause else state.paused_queues):
+            self._on_pause_changed()
         self.placement.on_applied(fx)
         if fx.homes:
             self.handover.on_homes_changed(fx.homes)

@@ -41,6 +41,7 @@ class TimerService:
         self._alarm_at = float("inf")
         self.listeners: dict[str, Callable[[list[str]], None]] = {}
         """Callbacks for row timers (`ROW_TIMER`), by table name. Each receives the keys of the rows that are due."""
+        self._is_paused = False
         self.fired_total = 0
         self.lag_s = 0.0
 
@@ -56,6 +57,14 @@ class TimerService:
             self._alarm.cancel()
             self._alarm = None
         self._alarm_at = float("inf")
+
+    def set_paused(self, is_paused: bool) -> None:
+        """Stop or continue firing timers. Those that became due meanwhile fire at once."""
+        self._is_paused = is_paused
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        self._set_alarm()
 
     def set(self, timers: Iterable[TimerSet]) -> None:
         """Schedule the timers."""
@@ -83,7 +92,7 @@ class TimerService:
         due = self._wall_wheel.next_due()
         if due is not None:
             delay = min(delay, due - self.wall(), RECHECK_S)  # Poll, because wall time may jump.
-        if delay == float("inf"):
+        if delay == float("inf") or self._is_paused:
             return
         at = self._loop.time() + max(delay, 0.0)
         if at >= self._alarm_at - 0.001 and self._alarm is not None:

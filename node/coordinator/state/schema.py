@@ -33,7 +33,7 @@ from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.resources.vault import VAULT
 from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.row_movers import RowMover
-from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSED_QUEUES, State
+from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSE, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
 from node.feature_levels import BASE_LEVEL
 
@@ -75,6 +75,7 @@ CORE: Final[Tables] = (
     MOVED_HISTORY,
     UNUSED_NUMBERS,
     OLD_COPIES,
+    PAUSE,
 )
 
 

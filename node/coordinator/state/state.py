@@ -101,6 +101,7 @@ class State(TableOwner):
         "now",
         "on_wake",
         "packages",
+        "pause",
         "paused_queues",
         "payloads",
         "queued",
@@ -157,6 +158,8 @@ class State(TableOwner):
         self.rights = RbacTables()
         self.requests = ChangeRequests()
         self.paused_queues: Rows[str, PauseInfo] = Rows()  # their tasks are not dispatched
+        self.pause: Rows[int, PauseInfo] = Rows()
+        """Has the key 1 while the leader runs no task, timer or background work. From feature level 21 on."""
         self.limits: Limits = Limits()
         self.level: int = BASE_LEVEL  # the cluster feature level; never decreases
         self._rules = rules_in_force(self.level, self.limits)
@@ -395,6 +398,9 @@ PAUSED_QUEUES: Final = Table(
     home="cluster",
     shared=True,
     at="paused_queues",
+)
+PAUSE: Final = Table(
+    "cluster_pause", "one INTEGER, row BLOB", Rows[int, PauseInfo], home="cluster", shared=False, at="pause"
 )
 LEVEL: Final = SingleRowTable("level", "level INTEGER", int, home="cluster", shared=False, at="level")
 

@@ -6,8 +6,9 @@
 - `restore.py`: `restore_backup` creates the data directory of a new cluster from a backup.
 - `recovery.py`: `recover_single` creates a single-node cluster from the directory of one surviving voter.
 - `cluster_stream.py` joins the backups of several partitions, and `partition_recovery.py` recovers them.
-- `inventory.py`: the list that `restore` prints. `suspension.py`: the suspension of tokens and grants.
-- `in_doubt.py`: handles attempts whose outcome is unknown afterwards. `state.py` notifies the tables of features.
+- `inventory.py`: the list that `restore` prints. `in_doubt.py`: the attempts whose outcome is unknown afterwards.
+- `suspension.py` and `state.py`: the pause of the new cluster, and the suspension of its tokens and grants.
+- `queries.py` and `next_writes.py`: the writes that a paused cluster would send, and its resumption.
 
 For the guarantees and their limits, see docs/internals/adr/0010-backup-and-recovery.md.
 """

@@ -1,26 +1,151 @@
-"""The route GET /v1/cluster/backup, which streams a backup of the cluster."""
+"""The routes that stream a backup of the cluster, and that review and resume a restored one."""
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import AsyncIterator
 from io import BytesIO
 from typing import Annotated, Final
 
+from msgspec import Struct
+
 from node.api.call import Call
+from node.api.openapi.schema import UPDATE_PROBLEMS
+from node.api.requests.query_parameters import Cursor, Limit
+from node.api.responses.problems import invalid_value
 from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
+from node.api.shared.partitions import (
+    UnavailablePartitions,
+    gather_partitions,
+    query_partition,
+    query_partitions,
+)
 from node.authorization.permissions import Permission
-from node.errors import Overloaded, ThaiyyalError
-from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
+from node.errors import Conflict, NotFound, OutsideRegion, Overloaded, ThaiyyalError
+from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.features.backup.cluster_stream import ClusterBackup
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
-from node.json_fields import Doc
+from node.features.backup.next_writes import PendingWrites
+from node.features.backup.queries import GetPause, ListPendingWrites, PausedPartition, ResumeClusterMutation
+from node.json_fields import Doc, Envelope
+from node.pages import Page
 from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
 
 TAG: Final = "cluster"
 
 log = logging.getLogger(__name__)
+
+
+class ClusterPause(Struct, frozen=True):
+    """The partitions that are paused after a restore or recovery. A cluster that is running has none."""
+
+    paused: list[PausedPartition]
+    unavailable_partitions: UnavailablePartitions = ()
+
+
+class ResumeClusterBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/cluster/resume`.
+
+    `repeat_writes` accepts that the listed executions send their writes, even if the old cluster has sent them too.
+    Without `partition`, all partitions are resumed.
+    """
+
+    repeat_writes: bool = False
+    partition: str | None = None
+
+
+PendingWritesPage = Annotated[Page[PendingWrites], Envelope("PendingWritesPage", "items")]
+
+
+@Route("GET /v1/cluster/pause", "getClusterPause", Permission.LOOK, problems=(503,))
+async def pause(call: Call) -> ClusterPause:
+    """List the partitions that are paused after a restore or recovery."""
+    return await _pause_of(call)
+
+
+async def _pause_of(call: Call) -> ClusterPause:
+    if call.node.level() < LEVEL_0_24:
+        return ClusterPause([])
+    results = await query_partitions(call, GetPause())
+    paused = [PausedPartition(name, since) for name, since in results.found.items() if since is not None]
+    return ClusterPause(paused, tuple(results.problems))
+
+
+@Route(
+    "GET /v1/cluster/pause/writes",
+    "listPendingWrites",
+    Permission.CLUSTER_ADMIN,
+    problems=(400, 404, 503),
+    is_dry_run=True,
+)
+async def pending_writes(
+    call: Call,
+    *,
+    partition: Annotated[str, Doc("The paused partition.")] = DEFAULT_PARTITION,
+    limit: Limit = 100,
+    cursor: Cursor = None,
+) -> PendingWritesPage:
+    """List the executions of a paused partition that will send a write once it is resumed, oldest first.
+
+    The old cluster may have sent these writes after the backup. A page can be empty before the list has ended.
+    """
+    if cursor is not None and not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):
+        raise invalid_value("cursor", "this is not the cursor of a previous page")
+    _check_known(call, partition)
+    if call.node.level() < LEVEL_0_24:
+        return Page([], None)
+    return await _writes_in(call, partition, ListPendingWrites(limit, int(cursor or 0)))
+
+
+async def _writes_in(call: Call, partition: str, query: ListPendingWrites) -> Page[PendingWrites]:
+    if not call.node.partitions.directory.partitions:
+        return await call.call_leader(query)
+    results = await gather_partitions(call, [partition], lambda name: query_partition(call, name, query))
+    return results.complete()[partition]
+
+
+@Route(
+    "POST /v1/cluster/resume",
+    "resumeCluster",
+    Permission.CLUSTER_ADMIN,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+)
+async def resume(call: Call, body: ResumeClusterBody) -> ClusterPause:
+    """Resume the executions and triggers of a restored or recovered cluster, and list what is still paused.
+
+    The status is 409 if an execution would send a write and `repeat_writes` is not set. A partition whose data must
+    stay within some regions is resumed only by a node in one of them.
+    """
+    if body.partition is not None:
+        _check_known(call, body.partition)
+    names = [each.name for each in (await _pause_of(call)).paused if body.partition in (None, each.name)]
+    for name in () if body.repeat_writes else names:
+        await _refuse_pending_writes(call, name)
+    for name in reversed(names):  # `default` is last, because leaving it claims a change request.
+        with contextlib.suppress(OutsideRegion):
+            call = await call.in_partition(name)
+            await call.call_leader(ResumeClusterMutation())
+    return await _pause_of(call)
+
+
+def _check_known(call: Call, partition: str) -> None:
+    if partition != DEFAULT_PARTITION and partition not in call.node.partitions.directory.partitions:
+        raise NotFound(unknown_partition_text(partition))
+
+
+async def _refuse_pending_writes(call: Call, partition: str) -> None:
+    page = await _writes_in(call, partition, ListPendingWrites(1, 0))
+    while not page.items and page.cursor is not None:
+        page = await _writes_in(call, partition, ListPendingWrites(1, int(page.cursor)))
+    if page.items:
+        raise Conflict(
+            f"executions such as {page.items[0].id} would send writes that the old cluster may have sent already; "
+            "review them with GET /v1/cluster/pause/writes, and then set `repeat_writes`"
+        )
 
 
 class _ActiveBackups:
@@ -44,8 +169,8 @@ async def backup(
     keys: Annotated[
         bool, Doc("1 sends the key file for classified data before the backup, if there is such data.")
     ] = False,
-    audit: Annotated[bool, Doc("1 includes the audit log segments that the leader stores.")] = False,
-    logs: Annotated[bool, Doc("1 includes the step logs.")] = False,
+    audit: Annotated[bool, Doc("0 omits the audit log, except for its newest records.")] = True,
+    logs: Annotated[bool, Doc("0 omits the step logs.")] = True,
     partition: Annotated[str, Doc("Back up only this partition, on a node in its regions.")] = "",
 ) -> AnyReply:
     """Download a consistent backup of the running cluster.
@@ -56,9 +181,8 @@ async def backup(
 
     The backup has all partitions except those whose data must stay within some regions.
     """
-    if logs:
-        call.check_level(LEVEL_0_23, "backups with step logs")
-    # Below this feature level there are no audit segments, and the leader may not know the option.
+    # Below these feature levels, the leader may not know the options.
+    with_logs = logs and call.node.level() >= LEVEL_0_23
     with_audit = audit and call.node.level() >= AUDIT_LOG_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
@@ -75,7 +199,7 @@ async def backup(
         if partition or call.node.partitions.directory.partitions:
             several = ClusterBackup(call, partition)
         source = call.node.admin.backup if several is None else several.chunks
-        parts = source(with_keys=keys, with_audit=with_audit, with_logs=logs)
+        parts = source(with_keys=keys, with_audit=with_audit, with_logs=with_logs)
         first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:
         backups.count -= 1

@@ -1,4 +1,4 @@
-"""Audit log segments in a backup. The state lists all of them, but their files are included only on request."""
+"""Audit log segments in a backup. The state lists all of them, but their files can be omitted."""
 
 from __future__ import annotations
 

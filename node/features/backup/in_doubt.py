@@ -2,7 +2,7 @@
 
 A write attempt that was granted may have run, or may still be running, on a node that this cluster will never hear
 from. Each is therefore ended as lost before any task is dispatched, with `outcome_unknown` if its policy allows no
-retry. Reads and pure steps simply run again. The automatic actions of feature tables are in doubt too.
+retry. Reads and pure steps simply run again.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import Final
 
 from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.state import Stage, State, scopes_of
-from node.features.backup.state import ResumeAfterRestore
 
 _COMMANDS_PER_BATCH: Final = 1000  # about 200 bytes each, so they fit in one log entry
 
@@ -28,11 +27,6 @@ def lost_write_commands(state: State, reason: str) -> list[c.Command]:
                     key = (x.id, attempt.segment, scope.path, attempt.number)
                     found.append(c.Lost(*key, "coordinator_changed", reason, False))
     return found
-
-
-def restart_commands(state: State) -> list[c.Command]:
-    """Return the command that notifies the feature tables, unless older releases may still open the state."""
-    return [ResumeAfterRestore()] if state.level >= ResumeAfterRestore.feature_level else []
 
 
 def encode_batches(now: float, commands: Sequence[c.Command]) -> Iterator[bytes]:

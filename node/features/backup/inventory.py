@@ -7,7 +7,7 @@ from typing import Final, Literal
 
 from node.features.backup.restore import CheckedBackup
 
-Status = Literal["restored", "suspended", "review", "not_restored"]
+Status = Literal["restored", "paused", "suspended", "review", "not_restored"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ _TO_REVIEW: Final = (
     ("live.access_requests", "change_requests", "change requests", "check `approvals list`"),
     ("live.signers", "signing_keys", "workflow signing keys", "check `access keys list`"),
     ("live.documents", "trusted_documents", "trusted GraphQL documents", "check `access documents list`"),
-    ("live.schedules", "webhook_urls", "webhook URLs", "replace a leaked one with `schedules rotate-url`"),
+    ("live.schedules", "webhook_urls", "webhook URLs", "replace a leaked one with `webhooks rotate-url`"),
     ("live.vault", "signed_links", "signed links", "revoke all with `cluster encryption rotate-link-key`"),
     ("live.vault", "secrets", "secrets and connection passwords", "set the rotated ones again"),
 )
@@ -50,7 +50,8 @@ _NEVER_RESTORED: Final = (
     InventoryItem("sessions", "not_restored", "console sessions", note="users log in again"),
     InventoryItem("regions", "not_restored", "region drains, the home region and drill reports"),
     InventoryItem("recordings", "not_restored", "recordings", note="`debug` shows only new executions"),
-    InventoryItem("analytics", "not_restored", "analytics tables", note="they are rebuilt from the history"),
+    InventoryItem("analytics", "not_restored", "analytics of the executions that are older than the history",
+                  note="the rest is rebuilt"),
     InventoryItem("imported_logs", "not_restored", "imported event logs", note="import them again"),
     InventoryItem("node_configuration", "not_restored", "node options, the master key and step modules"),
 )  # fmt: skip
@@ -67,17 +68,16 @@ def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem
     for name in header.part.separate if header.part and not header.partition.number else ():
         note = "restore its own backup on a node in its region"
         items.append(InventoryItem("partition", "not_restored", f"partition {name}", note=note))
-    items.append(InventoryItem("audit_log", "restored", "the audit log"))
+    items.append(InventoryItem("pause", "paused", "all executions, timers, triggers and audit streams"))
     if left_out := header.audit_left_out:
+        items.append(InventoryItem("audit_log", "restored", "part of the audit log"))
         items.append(InventoryItem("audit_segments", "not_restored", "unarchived audit records", left_out))
-    if header.has_step_logs:
-        items.append(InventoryItem("step_logs", "restored", "step logs"))
     else:
-        items.append(
-            InventoryItem(
-                "step_logs", "not_restored", "step logs", note="`cluster backup --with-logs` includes them"
-            )
-        )
+        note = "older records may be only in the archive" if rows.get("live.audit_archives") else ""
+        items.append(InventoryItem("audit_log", "restored", "the audit log", note=note))
+    items.append(
+        InventoryItem("step_logs", "restored" if header.has_step_logs else "not_restored", "step logs")
+    )
     if header.lineage:
         status: Status = "not_restored" if backup.keys is None else "restored"
         items.append(InventoryItem("personal_data_keys", status, "encryption keys of personal data"))

@@ -28,9 +28,10 @@ from node.coordinator.interface.runtime import ClusterClock, Settings, SystemClo
 from node.coordinator.interface.state import State
 from node.coordinator.interface.stores import Stores
 from node.errors import ThaiyyalError
+from node.feature_levels import LEVEL_0_24
 from node.features import schema
 from node.features.backup.audit_origin import origin_audit_command
-from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.in_doubt import encode_batches, lost_write_commands
 from node.features.backup.suspension import suspension_commands
 from node.features.partitions.directory.state import directory_of
 from node.features.partitions.recovery.settlement import Settlement, TenantCopies, copies_in, settle
@@ -45,6 +46,7 @@ from raft.offline import LogUnsuitable, OfflineLog
 from raft.recovery import load_or_create_node_id
 
 _REASON: Final = "the partition was recovered from one voter while the step may have been running"
+PAUSE_LINE: Final = "paused: all executions and triggers, until you run `thaiyyal-node cluster resume`"
 
 
 class RecoverRefused(ThaiyyalError):
@@ -119,6 +121,8 @@ class PartitionRecovery:
         self._replicas: list[_Replica] = []
         self.lines: list[str] = []
         """The summary for the operator."""
+        self.outdated: set[str] = set()
+        """The other members that run a release without the pause."""
 
     async def inspect(self, partition: Partition) -> None:
         """Read this node's replica of a partition. Raises `LogUnsuitable` if it is not that of a voter."""
@@ -129,6 +133,11 @@ class PartitionRecovery:
             async with replayed_state(folder, log) as state:
                 status = log.status()
                 self._replicas.append(_Replica(partition, folder, copies_in(state)))
+                if not _is_from_old_cluster(partition):
+                    members = state.membership.members.values()
+                    self.outdated |= {each.id for each in members if each.level < LEVEL_0_24} - {
+                        self._node_id
+                    }
                 self.lines.append(
                     f"partition {partition.name}: log up to entry {status.last_index} of term {status.last_term}, "
                     f"newest command {datetime.fromtimestamp(state.now, UTC):%F %T} UTC; "
@@ -176,9 +185,8 @@ class PartitionRecovery:
                     commands = [
                         *settle_commands(state, name, settlement.applied_to(self._directory)),
                         *lost_write_commands(state, _REASON),
-                        *restart_commands(state),
                         *map(c.RemoveMember, removed),
-                        *([] if keep_tokens else suspension_commands(state)),
+                        *suspension_commands(state, keep_tokens=keep_tokens, survivor=self._node_id),
                     ]
                     origin = cluster_id and audit_id_of(cluster_id, replica.partition.number)
                     first_record = origin_audit_command(state, "recoverCluster", origin)
@@ -220,6 +228,11 @@ def recover_partition(data_dir: Path, name: str, *, change: bool, keep_tokens: b
         async def run() -> None:
             await recovery.inspect(partition)
             settlement = recovery.decide()
+            recovery.lines.append(
+                f"NOT paused, because these nodes run an earlier release: {', '.join(sorted(recovery.outdated)[:5])}"
+                if recovery.outdated
+                else PAUSE_LINE
+            )
             if change:
                 cluster_id = identity.cluster_id if identity and not _is_from_old_cluster(partition) else ""
                 await recovery.stage(settlement, cluster_id, keep_tokens=keep_tokens, is_alone=False)

@@ -21,8 +21,9 @@ from node.coordinator.interface.members import Trust
 from node.coordinator.interface.state import State
 from node.features import background_services
 from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id
-from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.in_doubt import encode_batches, lost_write_commands
 from node.features.backup.partition_recovery import (
+    PAUSE_LINE,
     PartitionRecovery,
     RecoverRefused,
     replayed_state,
@@ -79,6 +80,7 @@ class RecoveryReport:
                 "recover the one with the highest term, then the highest entry)",
                 f"unknown outcome: {self.writes_in_doubt} write attempts that may have run on other nodes",
                 *self.partition_lines,
+                PAUSE_LINE,
                 *self._suspension_lines(),
                 "next: start this node without --join; join every other node, including workers, with an empty data",
                 "    directory and a new token;",
@@ -167,12 +169,11 @@ async def _replay_and_recover(
         # The node creates a new identity, so it must trust nothing that the old cluster trusted.
         reset_trust = c.SetTrust(Trust(state.membership.trust.revision + 1))
         commands = restart_directory(data_dir, state, settlement)
-        commands += [*lost, *restart_commands(state), reset_trust, *(c.RemoveMember(id) for id in removed)]
+        commands += [*lost, reset_trust, *(c.RemoveMember(id) for id in removed)]
         commands += (
             each for _, service in background_services() for each in service.recovery_commands(state)
         )
-        if not keep_tokens:
-            commands += suspension_commands(state, state.membership.members.get(status.node_id))
+        commands += suspension_commands(state, keep_tokens=keep_tokens, survivor=status.node_id)
         first_record = origin_audit_command(state, "recoverCluster", previous_cluster_id(data_dir))
         log.force_single_member([*encode_batches(state.now, commands), first_record])
         return replace(report, identity_kept_at=moved_to)

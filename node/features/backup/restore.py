@@ -53,7 +53,7 @@ from node.features.backup.format import (
     verify_backup,
     verify_keys,
 )
-from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.in_doubt import encode_batches, lost_write_commands
 from node.features.backup.keys import KeyCoverage, KeyRowMerger, is_same_partition
 from node.features.backup.partition_recovery import data_loss_lines, host_problem, restart_directory
 from node.features.backup.payloads import install_objects
@@ -108,7 +108,7 @@ def restore_backup(
 ) -> CheckedBackup:
     """Make `data_dir`, which must be empty or missing, the data directory of a new cluster of one. Blocks.
 
-    inventory.py lists what is restored. Timers continue in the backup's cluster time. API tokens and temporary grants
+    inventory.py lists what is restored. The cluster is paused until it is resumed. API tokens and temporary grants
     are suspended, unless `keep_tokens` is set. Personal data is readable if the key file `keys` has its keys.
 
     `partition` selects one part of the file. A single partition becomes the `default` of the new cluster. But if
@@ -351,8 +351,8 @@ def _install(
         node_id=node_id,
         commands=[
             *encode_batches(state.now, settle_tenants(state)),
-            *encode_batches(state.now, [*lost_write_commands(state, _REASON), *restart_commands(state)]),
-            *encode_batches(state.now, [] if keep_tokens else suspension_commands(state)),
+            *encode_batches(state.now, lost_write_commands(state, _REASON)),
+            *encode_batches(state.now, suspension_commands(state, keep_tokens=keep_tokens)),
             origin_audit_command(
                 state, "restoreCluster", audit_id_of(header.cluster_id, header.partition.number)
             ),

@@ -1,4 +1,4 @@
-"""The commands that a restored or recovered cluster applies before it resumes work."""
+"""The commands that a restored or recovered cluster applies at its first start, and the one that resumes it."""
 
 from __future__ import annotations
 
@@ -8,22 +8,25 @@ from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
 from node.coordinator.interface.executions import operation_entry
+from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.rules import Transition, terminate
 from node.coordinator.interface.state import CommandResponse, Execution
-from node.coordinator.interface.tables import InternalCommand
-from node.feature_levels import LEVEL_0_23, RESUME_AFTER_RESTORE_LEVEL
+from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUME_AFTER_RESTORE_LEVEL
 from node.language.messages import StepError
 
 
-class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
-    """Notifies the tables that unknown events may have followed the restored state (`Rows.reset_after_recovery`).
+class PauseAfterRestore(InternalCommand, frozen=True, tag=132):
+    """Pauses the cluster, because the old one may have done more than the restored state shows.
 
-    It also terminates the live executions whose keys are missing.
+    It also notifies the tables (`Rows.reset_after_recovery`), and terminates the live executions that lack their keys.
     """
 
     feature_level: ClassVar[int] = RESUME_AFTER_RESTORE_LEVEL
 
     def apply(self, t: Transition) -> None:
+        if t.state.level >= LEVEL_0_24:
+            t.state.pause[1] = PauseInfo(t.now)
         for rows in t.state.more.values():
             rows.reset_after_recovery(t.now)
         for x in t.state.executions.select(lambda group: group.has_keys):
@@ -39,6 +42,19 @@ def _terminate_without_keys(t: Transition, x: Execution) -> None:
     x.journal.append(operation_entry(t.now, "execution_terminating", by="", reason=reason))
     error = StepError("erased", f"terminated: {reason}", None, retryable=False)
     terminate(t, x, t.state.definitions[x.plan].program, error)
+
+
+class ResumeCluster(Command, frozen=True, tag=677):
+    """Ends the pause of a restored or recovered partition."""
+
+    feature_level = LEVEL_0_24
+
+    def apply(self, t: Transition) -> None:
+        if t.state.pause.drop(1) is None:
+            raise Refusal("conflict", "the cluster is not paused")
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("resumeCluster", "", of_cluster=True)
 
 
 class SuspendAccess(InternalCommand, frozen=True, tag=480):

@@ -1,6 +1,6 @@
-"""Suspends API tokens and temporary grants in a restored or recovered cluster.
+"""Suspends the work, API tokens and temporary grants of a restored or recovered cluster.
 
-The backup or the surviving voter may lack later revocations, so each credential needs an admin's confirmation.
+The backup or the surviving voter may lack later writes and revocations, so an admin must confirm each of them.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from dataclasses import dataclass
 
 from node.coordinator.interface.access import API_TOKENS, GRANTS
 from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.members import ClusterMember
 from node.coordinator.interface.state import State
 from node.coordinator.interface.stores import Frame
-from node.features.backup.state import SuspendAccess
+from node.feature_levels import LEVEL_0_24
+from node.features.backup.state import PauseAfterRestore, SuspendAccess
 
 
 @dataclass(slots=True)
@@ -46,19 +46,19 @@ class CredentialCounts:
             yield table, rows
 
 
-def suspension_commands(state: State, survivor: ClusterMember | None = None) -> list[c.Command]:
-    """Return the commands that suspend all credentials, for a cluster whose only member is `survivor`, if any.
+def suspension_commands(state: State, *, keep_tokens: bool, survivor: str = "") -> list[c.Command]:
+    """Return the commands that pause the cluster, and suspend all credentials unless `keep_tokens` is set.
 
-    A state from an earlier release first gets the feature level that has suspensions. An earlier release then refuses
-    to run on the directory, instead of accepting the tokens.
+    They must follow the removal of the lost members. `survivor` is the ID of the node that is being recovered.
+
+    A state from an earlier release first gets the feature level that has the pause. An earlier release then refuses to
+    run on the directory, instead of repeating writes and accepting the tokens.
     """
-    counts = CredentialCounts.of(state)
-    if not counts.tokens and not counts.grants:
-        return []
-    level, commands = SuspendAccess.feature_level, list[c.Command]()
-    if survivor is not None and survivor.level < level:  # It last ran an earlier release.
-        fields = {name: getattr(survivor, name) for name in c.MemberUp.__struct_fields__}
-        commands.append(c.MemberUp(**fields | {"level": level}))
-    if state.level < level:
-        commands.append(c.RaiseLevel(level))
-    return [*commands, SuspendAccess()]
+    commands = list[c.Command]()
+    member = state.membership.members.get(survivor)
+    if member is not None and member.level < LEVEL_0_24:  # It last ran an earlier release.
+        fields = {name: getattr(member, name) for name in c.MemberUp.__struct_fields__}
+        commands.append(c.MemberUp(**fields | {"level": LEVEL_0_24}))
+    if state.level < LEVEL_0_24:
+        commands.append(c.RaiseLevel(LEVEL_0_24))
+    return [*commands, PauseAfterRestore(), *([] if keep_tokens else [SuspendAccess()])]

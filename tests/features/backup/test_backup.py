@@ -13,18 +13,18 @@ import pytest
 
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import RetryOperation
+from node.coordinator.run.commands import RaiseLevel
 from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.executions.execution import Stage
 from node.errors import Overloaded
-from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
+from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL, LEVEL_0_24
 from node.features import schema
 from node.features.backup import recovery as recovering
 from node.features.backup import restore as restoring
 from node.features.backup.format import BackupDecoder, BackupInvalid, BackupSection, verify_backup
-from node.features.backup.in_doubt import restart_commands
 from node.features.backup.restore import RestoreRefused, restore_backup
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore, ResumeCluster, SuspendAccess
 from node.features.backup.writer import write_backup
 from node.features.cost.budgets.queries import GetBudget, PutBudgetMutation
 from node.features.cost.budgets.table import BudgetTerms
@@ -154,6 +154,9 @@ async def test_a_restore_brings_back_everything_in_the_backup(tmp_path, backup):
             assert (await rig.engine.executions.get(id)).status == "completed"
         found = await rig.engine.executions.page(tag=("n", "3"))
         assert [item.id for item in found.items] == [ended[3]]
+        paused = await rig.engine.executions.get(waiting, wait_s=0.3)
+        assert (paused.status, rig.engine.leader.timers.fired_total) == ("waiting", 0)
+        await rig.engine.commands.propose(ResumeCluster())
         assert (await rig.engine.executions.get(waiting, wait_s=5)).status == "completed", "its timer goes on"
         (again,) = await rig.engine.starts.start([rig.request("wait", idempotency_key="k")])
         assert (again.id, again.deduplicated) == (waiting, True)
@@ -176,6 +179,7 @@ async def test_dead_letters_survive_a_restore_and_their_numbering_continues(tmp_
     async with node(tmp_path / "b") as rig:
         assert (await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items == before
         assert len(before) == 2
+        await rig.engine.commands.propose(ResumeCluster())
         await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
         await until(lambda: len(rig.engine.replica.state.deadletters) >= 2)
         assert [
@@ -238,7 +242,7 @@ async def test_the_nodes_of_the_old_cluster_are_billed_only_up_to_the_backup(tmp
         assert price_list_of(state).prices == prices
         (kept,) = (await engine_of(rig.engine).call_leader(GetBudget(budget))).standings
         assert kept.budget.terms == BudgetTerms("5", "refuse")
-        await raise_level(rig.engine, COST_LEVEL)
+        await raise_level(rig.engine, LEVEL_0_24)
         new_s = state.now + 100 - state.node_time.counted_at
         assert paid(state, later_s=100) == pytest.approx(up_s + new_s, abs=0.05), "the new node alone"
 
@@ -256,13 +260,12 @@ async def test_a_write_that_ran_in_the_backup_is_lost_before_the_node_leads(tmp_
                 seen.extend(commands)
 
         log.replay(Watch())
-    assert status.last_index == status.snapshot_index + 2
-    assert len(seen) == 2, "the lost write is in the log itself, and the record of the restore"
+    assert status.last_index == status.snapshot_index + 3
+    assert len(seen) == 3, "the lost write is in the log itself, then the pause and the record of the restore"
 
 
-async def test_a_restore_notifies_the_tables_unless_an_older_release_may_open_the_log(tmp_path):
+async def test_the_backup_of_an_older_release_gets_the_feature_level_that_has_the_pause(tmp_path):
     async with node(tmp_path / "a") as rig:
-        assert restart_commands(rig.engine.state) == []
         await raise_level(rig.engine, 4)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
@@ -272,7 +275,7 @@ async def test_a_restore_notifies_the_tables_unless_an_older_release_may_open_th
         replica.apply = lambda index, term, commands: seen.extend(commands)
         log.replay(replica)
     *first, (recorded,) = [schema().decode(each).commands for each in seen]
-    assert first == [[ResumeAfterRestore()]]
+    assert first == [[RaiseLevel(LEVEL_0_24), PauseAfterRestore(), SuspendAccess()]]
     assert recorded.feature_level == 1
 
 
@@ -450,4 +453,5 @@ async def test_an_empty_cluster_can_be_backed_up_and_restored(tmp_path):
         file = await back_up(rig.engine, tmp_path / "file")
     restore_backup(file, tmp_path / "b")
     async with node(tmp_path / "b") as rig:
+        await rig.engine.commands.propose(ResumeCluster())
         assert (await rig.run("two")).status == "completed"

@@ -10,6 +10,7 @@ import pytest
 
 from node.coordinator.state.cluster.members import ClusterMember, secret_hash
 from node.features.backup.recovery import RecoverRefused, inspect_voter, recover_single
+from node.features.backup.state import ResumeCluster
 from raft.files import DataDirectoryLocked, DirectoryLock
 from raft.offline import OfflineLog
 from raft.storage_api import Config
@@ -63,6 +64,7 @@ async def test_recovery_retains_the_whole_log_and_writes_that_ran_elsewhere_are_
         assert set(rig.log.status().voters) == {ids["me"]}
         assert not rig.log.status().learners
         assert (await rig.engine.executions.get(ids["ended"])).status == "completed"
+        await rig.engine.commands.propose(ResumeCluster())
         assert (await rig.engine.executions.get(ids["waiting"], wait_s=5)).status == "completed"
         view = await rig.engine.executions.get(ids["writing"], wait_s=5)
         assert (view.status, view.error.code) == ("failed", "outcome_unknown")

@@ -14,7 +14,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.errors import Forbidden, NotFound
-from node.feature_levels import LEVEL_0_23, REGIONS_LEVEL
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24, REGIONS_LEVEL
 from node.features import schema
 from node.features.access.policies.state import PutGrant
 from node.features.access.sessions.state import SESSIONS, CreateSession
@@ -64,9 +64,9 @@ def access_of(rig: Rig) -> tuple[bool, str]:
 @pytest.mark.parametrize(
     ("level", "keep_tokens", "expected"),
     [
-        (LEVEL_0_23, False, (False, "viewer", LEVEL_0_23)),
-        (REGIONS_LEVEL, False, (False, "viewer", LEVEL_0_23)),
-        (REGIONS_LEVEL, True, (True, "admin", REGIONS_LEVEL)),
+        (LEVEL_0_23, False, (False, "viewer", LEVEL_0_24)),
+        (REGIONS_LEVEL, False, (False, "viewer", LEVEL_0_24)),
+        (REGIONS_LEVEL, True, (True, "admin", LEVEL_0_24)),
     ],
 )
 @pytest.mark.parametrize("how", ["restore", "recover"])
@@ -151,8 +151,8 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
         assert client.logs(id).missing == ()
         leaked, good = (client.access.create_token(name, role="admin") for name in ("leaked", "good"))
         client.access.grant("admin", who="jwt:max", reason="on call", for_s=3600)
-        assert old.cli("backup", str(tmp_path / "plain")).returncode == 0
-        assert old.cli("backup", str(tmp_path / "full"), "--with-logs").returncode == 0
+        assert old.cli("backup", str(tmp_path / "plain"), "--without-logs").returncode == 0
+        assert old.cli("backup", str(tmp_path / "full")).returncode == 0
         client.access.revoke_token(leaked.id)
 
     assert restored(tmp_path / "full", tmp_path / "c")["step_logs"] == ("restored", None)

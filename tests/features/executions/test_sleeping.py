@@ -98,6 +98,7 @@ def test_a_backup_restores_sleeping_executions(office, tmp_path):
         admin = Person(copy)
         assert admin.get("/v1/executions?workflow=keyed") == office[0].get("/v1/executions?workflow=keyed")
         admin.post("/v1/executions/keyed%2F1/signals/go")
+        copy.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         assert admin.ended({"id": "keyed%2F1"})["status"] == "completed"
 
 

@@ -8,7 +8,7 @@ from node.coordinator.state.audit.audit_records import record_of
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import LEVEL
 from node.features import schema
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore
 from node.features.regions import state as r
 from node.features.regions.rows import (
     DRAINED,
@@ -187,7 +187,7 @@ def test_the_store_has_all_rows_and_a_backup_none():
 def test_a_cluster_that_is_recovered_from_one_voter_has_no_drain_no_home_and_no_drill():
     machine = spread()
     machine.do(drain("ap"), r.SetHome("us"), drill("eu"), r.SetDrillWritePause(1, "ending"))
-    machine.do(ResumeAfterRestore())
+    machine.do(PauseAfterRestore())
     regions = RegionTables(machine.state)
     assert (dict(regions.drained), regions.home.region, regions.takes_writes("eu")) == ({}, "", True)
     assert (regions.last_drill.outcome, regions.last_drill.phase) == ("called_off", "ended")

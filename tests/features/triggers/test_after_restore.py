@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore, ResumeCluster
 from node.features.triggers.backfills.queries import ListBackfills, PlanBackfill, PutBackfill
 from tests.features.triggers.rig import scheduled
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual
@@ -16,7 +16,10 @@ async def test_times_due_since_the_backup_are_logged_as_missed_and_the_next_one_
         await c.put("nightly", when={"cron": "0 2 * * *"}, tell="told")
         await c.put("often", when={"cron": "* * * * *"}, start_within="7d", concurrency={"on_full": "queue"})
         c.jump(86_400.0)
-        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(PauseAfterRestore())
+        await asyncio.sleep(5.0)
+        assert (await c.log("often"), c.told()) == ([], []), "nothing happens during the pause"
+        await c.cluster.coordinator.commands.propose(ResumeCluster())
         await asyncio.sleep(5.0)
         assert await c.log("nightly") == [("missed", "15 02:00", 1)]
         assert await c.log("often") == [("missed", "14 22:14", 1440)]
@@ -29,9 +32,11 @@ async def test_times_due_since_the_backup_are_logged_as_missed_and_the_next_one_
 async def test_a_schedule_that_is_not_due_yet_starts_normally(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 2 * * *"})
-        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(PauseAfterRestore())
         c.cluster.depose()
         c.cluster.elect("v1")
+        await asyncio.sleep(5.0)
+        await c.cluster.coordinator.commands.propose(ResumeCluster())
         await c.sleep_until("2023-11-15T02:01Z")
         assert await c.log() == [("started", "15 02:00", 1)]
 
@@ -42,6 +47,6 @@ async def test_backfills_are_paused_after_a_restore(tmp_path):
         await c.put(when={"cron": "0 2 * * *"})
         plan = await c.ask(PlanBackfill("default", "s", 1_690_000_000.0, 1_699_000_000.0, 1, False))
         await c.ask(PutBackfill("default", "s", "b", plan.backfill))
-        await c.cluster.coordinator.commands.propose(ResumeAfterRestore())
+        await c.cluster.coordinator.commands.propose(PauseAfterRestore())
         [view] = await c.ask(ListBackfills("default", "s"))
         assert view.backfill.status == "paused"

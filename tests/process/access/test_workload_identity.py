@@ -187,6 +187,7 @@ def test_workload_identity_survives_a_restart_a_damaged_key_and_a_restore(tmp_pa
     shutil.rmtree(tmp_path / "old")
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
     with node(tmp_path / "new", *OPTIONS) as served:
+        served.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         restored = names_at(served, "restored")
         assert Verifier(served).name_in(restored) == name
         assert list(Verifier(served).keys.jwt_authorities) == [key_of(restored)] != [key_of(first)]

@@ -176,15 +176,15 @@ def kill_while_it_archives(cluster: Cluster, client: SyncClient, rng: random.Ran
     cluster.wait_formed(voters=3, up=3)
 
 
-def test_a_backup_lists_audit_segments_and_includes_them_on_request(tmp_path: Path) -> None:
+def test_a_backup_includes_the_audit_segments_unless_they_are_declined(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as first, first.client() as client:
         started = start_some(client, 30)
         finalized = client.audit.seal()["last"]
         eventually(lambda: rows_in(first) < 30, what="the rows are in their segment")
-        plain = run_cli("backup", str(tmp_path / "plain"), node=first)
-        whole = run_cli("backup", str(tmp_path / "whole"), "--with-audit", node=first)
-    assert re.search(rf"\b{finalized}\b.*--with-audit", plain.stderr, re.DOTALL)
-    assert "--with-audit" not in whole.stderr
+        plain = run_cli("backup", str(tmp_path / "plain"), "--without-audit", node=first)
+        whole = run_cli("backup", str(tmp_path / "whole"), node=first)
+    assert re.search(rf"\b{finalized} audit records", plain.stderr)
+    assert "audit records" not in whole.stderr
     for name in ("plain", "whole"):
         assert (
             run_cli("restore", str(tmp_path / name), "--data-dir", str(tmp_path / f"of-{name}")).returncode

@@ -285,4 +285,5 @@ def test_an_encrypted_backup_restores_packages_that_another_user_can_run(tmp_pat
     assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
     options += ["--runner-user", "nobody"] if os.geteuid() == 0 else []
     with node(tmp_path / "new", *options, env=env) as new:
+        new.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         assert results(new, workflow("acme.user")) != ["0"]

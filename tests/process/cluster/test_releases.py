@@ -109,6 +109,7 @@ def test_canary_counts_and_pending_executions_survive_a_restart_and_a_restore(tm
     with node(tmp_path / "again") as restored, restored.client() as client:
         new = client.releases.labels("order").release.new
         assert (new.terminated, new.under_way) == (1, 14)
+        client.cluster.resume(repeat_writes=True)
         for id in ids:
             client.terminate(id)
         eventually(lambda: client.releases.labels("order").running is None, what="it turns back")

@@ -89,6 +89,9 @@ def test_functions_continue_after_a_move_a_leader_loss_a_migration_a_fork_and_a_
 
     cli("cluster", "restore", tmp_path / "backup", "--data-dir", tmp_path / "restored")
     with node(tmp_path / "restored") as restored:
+        eventually(lambda: view(restored, ids["restored"]).get("status"), timeout_s=DEADLINE_S, every_s=0.2)
+        listed = json.loads(cli("cluster", "resume", "--yes", "--json", via=restored))["writes"]
+        assert {each["id"] for each in listed} == set(ids.values())
         assert finish(restored, ids["restored"]) == ["old", 300_000]
 
     once = [f"{name} {what}" for name in ids for what in ("deposit", "rest")]

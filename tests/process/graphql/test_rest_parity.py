@@ -47,7 +47,8 @@ WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
 NOT_EXECUTED = {"leaveCluster", "removeMember", "transferLeadership", "replaceTrust"}
 NOT_EXECUTED |= {"drainRegion", "drillRegion", "endDrill", "installIntegration", "installTemplateCode"}
 NOT_EXECUTED |= {"createPartition", "deletePartition", "moveTenant", "abandonMove", "recoverTenant"}
-"""Mutations that need a multi-node cluster or a package index, or would shut down this cluster."""
+NOT_EXECUTED |= {"resumeCluster"}
+"""Mutations that need a multi-node or restored cluster or a package index, or would shut down this cluster."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
 """Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""
 
@@ -109,7 +110,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        failureHandler partitions tenants
+        failureHandler partitions tenants clusterPause pendingWrites
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}

@@ -266,7 +266,7 @@ def back_up_and_restore(shop):
     former_employee = shop.admin.access.create_token("former-employee", role="operator")
     waiting = shop.order("across-the-restore", 3000)
     eventually(lambda: shop.admin.decisions.question(f"{waiting}/manager"), what="the approval")
-    made = run_cli("backup", backup, "--with-logs", "--with-audit", node=shop.nodes()[0])
+    made = run_cli("backup", backup, node=shop.nodes()[0])
     assert made.returncode == 0, made.stderr
     shop.admin.access.revoke_token(former_employee.id)
     old.close()
@@ -277,6 +277,9 @@ def back_up_and_restore(shop):
     assert restored.returncode == 0, restored.stderr
     new.add("v0")
     shop.move_to(new)
+    eventually(lambda: not shop.admin.cluster.pause_status().unavailable_partitions, timeout_s=60)
+    resumed = run_cli("cluster", "resume", "--yes", node=shop.nodes()[0])
+    assert (resumed.returncode, waiting in resumed.stdout) == (0, True), resumed.stderr
 
     shop.admin.access.confirm_token(shop.operator_token.id)
     with pytest.raises(ApiError) as refused:

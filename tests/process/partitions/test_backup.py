@@ -40,6 +40,19 @@ def start(via, tenant):
     return view["id"]
 
 
+def resume(via, partition):
+    """Wait until a restored or recovered partition is running, check that it is paused, and resume it."""
+    eventually(
+        lambda: (
+            partition
+            in [each["name"] for each in request(via, "GET", "/v1/cluster/pause")[1].get("paused", ())]
+        ),
+        timeout_s=60,
+        every_s=0.2,
+    )
+    cli("cluster", "resume", "--partition", partition, "--yes", via=via)
+
+
 def finish(via, tenant, id):
     """Wait until the execution is served, let it continue, and check that it completes."""
     path = f"/v1/executions/{id}"
@@ -69,9 +82,7 @@ class Original:
         cli("cluster", "backup", self.folder / "eu-early", "--partition", "eu", via=self.eu)
         move_tenant(self.eu, "shop", "eu")
         self.ids["shop"] = start(self.eu, "shop")
-        self.backup = cli(
-            "cluster", "backup", self.folder / "all", "--with-audit", "--with-logs", "--json", via=self.us
-        )
+        self.backup = cli("cluster", "backup", self.folder / "all", "--json", via=self.us)
         cli("cluster", "backup", self.folder / "eu", "--partition", "eu", via=self.eu)
 
 
@@ -116,7 +127,12 @@ def test_a_restore_brings_back_every_partition(original, tmp_path):
     data = tmp_path / "restored"
     cli("cluster", "restore", original.folder / "all", "--data-dir", data)
     with node(data, *original.options, "--region", "eu-west") as restored:
+        resume(restored, "default")
         finish(restored, "default", original.ids["default"])
+        eventually(lambda: request(restored, "GET", "/v1/executions", tenant="jobs")[0] == 200, timeout_s=60)
+        status, problem = request(restored, "POST", "/v1/tenants/jobs/move", {"to": "default"})
+        assert (status, "cluster resume" in problem["detail"]) == (409, True)
+        resume(restored, "batch")
         finish(restored, "jobs", original.ids["jobs"])
         status, problem = request(restored, "GET", "/v1/executions", tenant="shop")
         assert (status, "restore" in problem["detail"]) == (503, True)
@@ -125,6 +141,7 @@ def test_a_restore_brings_back_every_partition(original, tmp_path):
         assert "shop" in refused.stderr
         cli("cluster", "restore", original.folder / "eu", "--data-dir", data)
         restored.start()
+        resume(restored, "eu")
         finish(restored, "shop", original.ids["shop"])
         move_tenant(restored, "jobs", "default")
 
@@ -132,6 +149,7 @@ def test_a_restore_brings_back_every_partition(original, tmp_path):
 def test_a_partition_can_be_restored_alone(original, tmp_path):
     cli("cluster", "restore", original.folder / "eu", "--data-dir", tmp_path / "alone")
     with node(tmp_path / "alone", *original.options) as alone:
+        resume(alone, "default")
         finish(alone, "shop", original.ids["shop"])
 
 
@@ -140,6 +158,7 @@ def test_a_forced_restore_of_an_old_backup_starts_later_tenants_empty(original, 
     cli("cluster", "restore", original.folder / "all", "--data-dir", data)
     cli("cluster", "restore", original.folder / "eu-early", "--data-dir", data, "--force")
     with node(data, *original.options, "--region", "eu-west") as restored:
+        resume(restored, "eu")
         finish(restored, "shop", start(restored, "shop"))
 
 
@@ -248,6 +267,7 @@ def test_a_missing_partition_is_recovered_from_the_folder_of_an_old_voter(origin
     shutil.copytree(original.eu.data_dir / "partitions" / "eu.1", data / "partitions" / "eu.1")
     cli("cluster", "recover", "--single", "--partition", "eu", "--data-dir", data, "--yes")
     with node(data, *original.options, "--region", "eu-west") as restored:
+        resume(restored, "eu")
         finish(restored, "shop", original.ids["shop"])
 
 
@@ -273,6 +293,7 @@ def test_recovery_of_one_partition_and_then_of_the_whole_cluster(tmp_path):
             timeout_s=60,
         )
         eventually(lambda: partition_view(second, "batch").get("voters_live") == 3, timeout_s=90, every_s=0.2)
+        resume(second, "batch")
         finish(second, "jobs", ids[0])
         assert (second.data_dir / "partitions" / "batch.1" / "raft").exists()
 
@@ -283,6 +304,10 @@ def test_recovery_of_one_partition_and_then_of_the_whole_cluster(tmp_path):
         unknown.mkdir()
         cli("cluster", "recover", "--single", "--data-dir", first.data_dir, "--yes")
         first.start()
+        eventually(
+            lambda: len(request(first, "GET", "/v1/cluster/pause")[1].get("paused", ())) == 2, timeout_s=60
+        )
+        assert first.request("POST", "/v1/cluster/resume", {"repeat_writes": True}) == {"paused": []}
         finish(first, "jobs", ids[1])
         assert not unknown.exists()
         assert list(unknown.parent.glob("later.4.old-*"))

@@ -177,6 +177,7 @@ def test_a_cluster_recovered_from_the_witness_directory_leads_and_decrypts_value
     witness.options = for_voters(cluster)
     witness.start()
     assert MARKER in json.dumps(Person(witness).ended(ended))
+    witness.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
     assert Person(witness).run(ECHO, {"text": "again"})["status"] == "completed"
     [member] = cluster.members(witness).values()
     assert (member["region"], member.get("witness", False)) == ("ap", False)

@@ -112,6 +112,7 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
     restored = await asyncio.to_thread(run_cli, "restore", str(file), "--data-dir", str(tmp_path / "new"))
     assert restored.returncode == 0, restored.stderr
     with node(tmp_path / "new") as new:
+        new.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         await check_results(new.address, expected)
         async with login.session() as session:
             some_id, factor = next(iter(expected.items()))
@@ -148,6 +149,7 @@ async def test_a_node_does_not_start_from_an_interrupted_restore(
             assert str(file) in done.stderr, "the error names the backup whose restore was interrupted"
         else:
             with node(target) as whole:
+                whole.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
                 await check_results(whole.address, load.acknowledged)
     assert refused > 0
 
@@ -200,6 +202,7 @@ def test_one_voter_of_three_recovers_alone_and_is_isolated_from_the_old_cluster(
                 voter.address = voter.wait_event("node.ready")["api"]
             eventually(lambda: cluster.view(cluster.nodes["v0"])["leader_id"], what="the old ones elect")
             assert cluster.view(cluster.nodes["v0"])["cluster_id"] == old_cluster
+            alone.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
             written = alone.request("POST", "/v1/executions", {"workflow": quick, "wait_s": 20})["id"]
             after = cluster.view(alone)
             assert (after["leader_id"], after["term"], after["voters"]) == (

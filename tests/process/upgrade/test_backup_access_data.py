@@ -46,5 +46,6 @@ def test_a_restore_has_secret_links_keys_and_the_egress_log_but_no_linked_secret
     assert (b"file:db" in restored, b"of-the-database" in restored) == (True, False)
     with node(tmp_path / "new", *options) as served:
         assert kept(served) == before
+        served.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         assert run(served, "refund")["final_output"][::-1] == "of-the-database"
         assert run(served, "pay")["error"]["code"] == "step_refused"

@@ -113,6 +113,7 @@ async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subj
         assert admin.ended(ann)["final_output"].startswith("[personal, erased 20")
         assert admin.ended(bob)["final_output"] == f"hello {BOB}"
         admin.post(f"/v1/executions/{live_bob['id']}/signals/go")
+        running.request("POST", "/v1/cluster/resume", {"repeat_writes": True})
         assert admin.ended(live_ann)["error"]["code"] == "erased"
         assert admin.ended(live_bob)["final_output"] == f"hello {BOB}"
     assert files_with(of_bob, new)

@@ -53,6 +53,8 @@ _REQUEUE_BATCH_SIZE: Final = 2_000
 """The number of attempts that are requeued per loop iteration after a rule change. That takes a few milliseconds."""
 _SIZED_EVERY_S: Final = 0.1
 """The interval between scheduling passes for attempts with `resources` while nothing changes. A pass is expensive."""
+_PAUSED_RECHECK_S: Final = 60.0
+"""The interval by which a `schedule_to_start_s` is extended while the cluster is paused."""
 _WAIT_CHARS_MAX: Final = 1000
 _SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
 
@@ -292,6 +294,9 @@ class Dispatcher:
 
     def _on_start_deadline(self, key: AttemptKey) -> None:
         """Fail an attempt that has waited longer than its `schedule_to_start_s`. It certainly did not run."""
+        if self._replica.state.pause:
+            self._set_start_deadline(key, _PAUSED_RECHECK_S)
+            return
         self._start_deadlines.remove(key)
         ready = self._scheduler.waiting(key)
         if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):

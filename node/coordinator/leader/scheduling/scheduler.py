@@ -35,7 +35,7 @@ Nothing here is durable. A new leader rebuilds it from the state's ACTIVE attemp
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 from itertools import islice
 from typing import Final
 
@@ -73,6 +73,17 @@ from node.coordinator.state.executions.execution import AttemptKey, Stage
 
 SIZED_AT_ONCE: Final = 32
 """Maximum number of sized attempts that one pass dispatches, because each one compares all workers."""
+
+
+class _AllQueues:
+    """A container that has every queue."""
+
+    def __contains__(self, queue: object) -> bool:
+        return True
+
+
+ALL_QUEUES: Final = _AllQueues()
+"""The value of `Scheduler.paused_queues` while the whole cluster is paused."""
 
 
 def _accounts(
@@ -117,7 +128,7 @@ class Scheduler:
         """Called when a withdrawn attempt may have freed reserved capacity or quota, so that others can be
         dispatched.
         """
-        self.paused_queues: Collection[str] = ()
+        self.paused_queues: Container[str] = ()
         """Queues from which nothing is dispatched. After changing this, arrange a call to `assign`."""
         self.dispatched_total = 0
         self.aged_total = 0  # Dispatches that were due to aging.

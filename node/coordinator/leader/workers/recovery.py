@@ -57,7 +57,8 @@ class AttemptRecovery:
         """Queue the attempts that a new leader finds in the state, but hold back those that may be running."""
         running = {key for _, key, _ in self._scheduler.assignments.all_running()}
         takeover = self._takeover = self.begin_takeover()
-        no_write_is_out = self._placement.no_writes_in_flight()
+        # A pause begins with no write in flight, and no leader dispatches one until it ends.
+        no_write_is_out = self._placement.no_writes_in_flight() or bool(self._replica.state.pause)
         for item in ready:
             if no_write_is_out and item.program.writes[item.attempt.segment] and should_run(item):
                 self._dispatcher.push(item)

@@ -494,7 +494,7 @@ CHECKS: Final = (
         "state",
         _controls(soc2="CC7.2", iso27001="A.8.15", hipaa="164.312(b)", pci="10.5.1", gdpr="5(2)"),
         "settings",
-        "Without an archive, a full disk or audit_keep_max can delete records sooner.",
+        "Without an archive, --audit-disk or audit_keep_max can delete records sooner.",
         of_cluster=True,
     ),
     ComplianceCheck(

@@ -69,7 +69,14 @@ _ADMIN_ACTIONS: Final = frozenset(
         *("putConnection", "deleteConnection", "allowConnection"),
         *("createToken", "revokeToken", "removeMember", "replaceTrust", "setQuota", "getBackup"),
         *("setPrices", "putBudget", "deleteBudget", "drainRegion", "drillRegion", "endDrill"),
-        *("createPartition", "deletePartition", "moveTenant", "abandonMove", "recoverTenant"),
+        *(
+            "createPartition",
+            "deletePartition",
+            "moveTenant",
+            "abandonMove",
+            "recoverTenant",
+            "resumeCluster",
+        ),
         *("drainMember", "pauseMember", "rotateIdentityKeys", "originalRegisterClient", "deleteClient"),
         *("putAuditStream", "pauseAuditStream", "resumeAuditStream", "deleteAuditStream"),
     }

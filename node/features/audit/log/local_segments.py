@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.leader import Coordinator
 from node.coordinator.interface.stores import ChainPosition
-from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.errors import Conflict, StorageFull, ThaiyyalError, Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.retention import (
+    ARCHIVED_BYTES,
     FETCHED_SHARE,
     SegmentDiskBudget,
     compute_disk_budget,
@@ -57,7 +58,7 @@ class LocalSegmentManager:
         """The segments that cannot be reproduced from the local rows."""
         self.unobtainable: set[int] = set()
         """The segments that this voter should store, but that no source could provide."""
-        self.budget = SegmentDiskBudget(*[coordinator.settings.audit_disk_bytes] * 2)
+        self.budget = SegmentDiskBudget(*[coordinator.settings.audit_disk_bytes or ARCHIVED_BYTES] * 3)
         self.retained: list[AuditSegment] = []
         self._missing: list[AuditSegment] = []
         self._unstamped: set[int] = set()  # Segments whose timestamp no source had.
@@ -138,7 +139,8 @@ class LocalSegmentManager:
         # will include it soon.
         newest, names = known[0].number, {each.name for each in self.retained}
         self._newest_planned = newest
-        await files.remove(sorted(name for name in files.names() - names if int(name[:10]) <= newest))
+        if not self._coordinator.stores.is_being_copied:  # A backup may be reading them.
+            await files.remove(sorted(name for name in files.names() - names if int(name[:10]) <= newest))
 
     async def _newest_first(self) -> list[AuditSegment]:
         """Return the segments, newest first, back to the oldest that could be retained."""
@@ -259,6 +261,8 @@ class LocalSegmentManager:
                 continue
             try:
                 if not self._files.has(segment):
+                    if self._files.size + segment.size > self.budget.capacity and self._files.size:
+                        raise StorageFull("this voter's disk is too small for the unarchived audit records")
                     await self._log.finalized.use(segment, self._store_copy, here=False)
                 if not self._is_stored(segment):
                     await self._copy_stamp(segment)

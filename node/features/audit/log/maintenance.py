@@ -175,6 +175,8 @@ class AuditMaintenance:
     async def _close_chain(self, sender: str, payload: bytes) -> bytes:
         """Finalize and archive all records, because the partition is about to be deleted. Return the chain's head."""
         await self.coordinator.commands.read_barrier()
+        if self.archiver is not None and self.coordinator.state.pause:
+            raise Conflict("its audit log is not archived until you run `thaiyyal-node cluster resume`")
         await self.coordinator.commands.propose(RecordFinalizeRequest(), caller=self._node_caller)
         segment, archiver = await self.finalize_open_segment(), self.archiver
         while archiver is not None and archiver.progress.written < segment.number:
@@ -199,6 +201,8 @@ class AuditMaintenance:
                 for name, job in self.jobs.items():
                     if job.is_running or now < job.next_at:
                         continue
+                    if name in self.addresses and coordinator.state.pause:
+                        continue  # A restore that is only a test must not write to the archive.
                     if job.is_leader_only and not coordinator.is_leading:
                         job.problem, job.has_succeeded = "", False
                     elif job.problem or job.is_due():

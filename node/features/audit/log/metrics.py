@@ -28,7 +28,7 @@ METRICS: Final = MetricGroup(
             "thaiyyal_audit_unarchived_bytes",
             "gauge",
             "voter",
-            "Size of unarchived segments. If they fill the space for segments, the oldest records are lost.",
+            "Size of unarchived segments. If they fill the disk, starts are rejected.",
             "audit.unarchived_bytes",
         ),
         Metric(

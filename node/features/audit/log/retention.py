@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
@@ -9,6 +10,8 @@ from node.features.audit.storage.segments import AuditSegment
 
 RESERVE_BYTES: Final = 1 << 30
 """The disk space reserved for the cluster's other work. At most a tenth of the disk is reserved."""
+ARCHIVED_BYTES: Final = 20 * 10**9
+"""The size of the audit log beyond which local copies of archived segments are deleted, unless a limit is set."""
 FETCHED_SHARE: Final = 0.9
 """The fraction of the budget within which missing segments are fetched.
 
@@ -17,24 +20,27 @@ Without this margin, fluctuating free space would cause the same segment to be c
 
 
 class SegmentDiskBudget(NamedTuple):
-    """The byte limits for all segments and for unarchived segments."""
+    """The sizes beyond which archived and unarchived segments are deleted, and the size that the disk can hold."""
 
     all: float
     unarchived: float
+    capacity: float
 
     def scaled(self, share: float) -> SegmentDiskBudget:
-        """Return the budget multiplied by `share`."""
-        return SegmentDiskBudget(self.all * share, self.unarchived * share)
+        """Return the budget with its limits multiplied by `share`."""
+        return SegmentDiskBudget(self.all * share, self.unarchived * share, self.capacity)
 
 
-def compute_disk_budget(allowed: int, *, used: int, free: int, total: int) -> SegmentDiskBudget:
-    """Return the disk budget for segments, which currently occupy `used` bytes.
+def compute_disk_budget(limit: int, *, used: int, free: int, total: int) -> SegmentDiskBudget:
+    """Return the disk budget for segments, which currently occupy `used` bytes. `limit` is the operator's, or 0.
 
-    The budget shrinks as the disk fills, but for unarchived segments only down to a tenth of the disk. At that point
-    something else is filling the disk, and deleting them would not help for long.
+    A filling disk displaces only archived segments. If it fills completely, the leader rejects starts instead
+    (`Stores.low_space`). The capacity is at least a tenth of the disk, as below that something else is filling it.
     """
-    fits = used + free - min(RESERVE_BYTES, total // 10)
-    return SegmentDiskBudget(min(allowed, fits), min(allowed, max(fits, total // 10)))
+    fits, allowed = used + free - min(RESERVE_BYTES, total // 10), limit or math.inf
+    return SegmentDiskBudget(
+        min(limit or ARCHIVED_BYTES, fits), allowed, min(allowed, max(fits, total // 10))
+    )
 
 
 def select_retained(

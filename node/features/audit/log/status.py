@@ -140,7 +140,7 @@ def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
 
 def _disk_status(maintenance: AuditMaintenance) -> AuditDiskStatus:
     coordinator, disk = maintenance.coordinator, maintenance.disk
-    budget_bytes = int(disk.budget.unarchived)
+    budget_bytes = int(disk.budget.capacity)
     return AuditDiskStatus(
         bytes=coordinator.singleton(AuditLog).files.size,
         bytes_max=budget_bytes,

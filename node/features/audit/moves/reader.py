@@ -55,7 +55,9 @@ class MovedRecords:
     def blocks_of(self, tenant: str | None) -> list[tuple[str, AuditBlock]]:
         """Return the blocks of a tenant, or of all tenants that have arrived, by tenant and oldest first."""
         blocks = sorted(AUDIT_BLOCKS.of(self._coordinator.state).items())
-        arrived = {key[:2] for key, block in blocks if block.is_final and self._coordinator.serves(key[0])}
+        homes = self._coordinator.state.tenant_homes
+        elsewhere = homes.unserved | homes.unconfirmed
+        arrived = {key[:2] for key, block in blocks if block.is_final and key[0] not in elsewhere}
         return [
             (key[0], block)
             for key, block in blocks

@@ -10,6 +10,7 @@ from node.coordinator.interface.leader_extensions import WaitExplainer, format_u
 from node.coordinator.interface.rules import TriggerRows
 from node.coordinator.interface.runtime import scan_in_chunks
 from node.features.executions.blockers.report import Blocker, BlockerReport
+from node.features.executions.explanations.wording import CLUSTER_PAUSED, RESUME_CLUSTER
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -39,6 +40,8 @@ def add_capacity_limits(report: BlockerReport, leader: Coordinator) -> None:
 async def add_paused_and_exhausted(report: BlockerReport, leader: Coordinator) -> None:
     """Add exhausted quotas, the blockers of other features, and paused queues and triggers."""
     state = leader.state
+    if state.pause:
+        report.add("pause", Blocker("cluster_paused", CLUSTER_PAUSED, RESUME_CLUSTER, True))
     async for tenant in scan_in_chunks(sorted({*state.tenants, *state.access.quotas, *state.dedupe.counts})):
         if report.sees(tenant):
             _add_quotas(report, leader, tenant)

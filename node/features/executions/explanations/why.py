@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from node.api.shared.writes.report import report_writes, with_writes
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.leader_extensions import WaitExplainer, format_span, format_utc
 from node.coordinator.interface.rules import CANNOT_CONTINUE, trigger_rows_of, why_writes_would_repeat
@@ -43,8 +44,7 @@ from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.start_waits import explain_pending_start
 from node.features.executions.explanations.step_waits import explain_attempt
-from node.features.executions.explanations.wording import format_count
-from node.features.executions.explanations.write_report import report_writes, with_writes
+from node.features.executions.explanations.wording import CLUSTER_PAUSED, RESUME_CLUSTER, format_count
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -89,6 +89,8 @@ def _explain_live(state: State, x: Execution, view: LeaderView, status: Status) 
             more += 1
     text, to_change = explain_whole(state, x, program, view, found)
     text += held_up_text(state, x)
+    if state.pause:
+        text, to_change = f"{CLUSTER_PAUSED}; otherwise: {text}", RESUME_CLUSTER
     return ExecutionExplanation(
         execution_id=x.id, status=status, text=text, reasons=found, more=more, to_change=to_change
     )

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import shlex
+from typing import Final
+
+CLUSTER_PAUSED: Final = "the cluster is paused after a restore or recovery, so no step, timer or trigger runs"
+RESUME_CLUSTER: Final = "thaiyyal-node cluster resume"
 
 
 def format_count(number: int, one: str, many: str = "") -> str:

@@ -11,7 +11,12 @@ from node.coordinator.interface.scheduling import AttemptQueuePosition, Unschedu
 from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, State
 from node.coordinator.interface.views import StepWaitReason
 from node.features.executions.explanations.leader_view import LeaderView
-from node.features.executions.explanations.wording import format_command, format_count
+from node.features.executions.explanations.wording import (
+    CLUSTER_PAUSED,
+    RESUME_CLUSTER,
+    format_command,
+    format_count,
+)
 from node.language.policies.placement import describe_placement, format_start_options, to_policy_fields
 from node.worker.messages import WAITING_FOR_HOST_SLOT
 
@@ -66,6 +71,8 @@ def explain_ready(
                 "grant_under_way", "the permission to run it is being committed to the log", since=since
             )
         return reason("handing_out", "it is being dispatched to a worker", since=since)
+    if state.pause:
+        return reason("cluster_paused", CLUSTER_PAUSED, since=since, to_change=RESUME_CLUSTER)
     if queue in state.paused_queues:
         paused = state.paused_queues[queue]
         by = f" by {paused.by}" if paused.by else ""

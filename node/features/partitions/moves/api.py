@@ -121,6 +121,7 @@ async def move_tenant(call: Call, body: MoveBody) -> Response[TenantView]:
     placement = (await call.call_leader(GetTenant(tenant))).placement
     if not placement.target and placement.partition != body.to:
         await _check_target(call, body.to)
+        await _check_source(call, placement.partition)
     deadline = asyncio.get_running_loop().time() + BACKUP_WAIT_S
     while (record := await call.call_leader(RequestMoveMutation(tenant, body.to))).awaits_backup:
         if asyncio.get_running_loop().time() > deadline:
@@ -195,6 +196,24 @@ async def _check_target(call: Call, name: str) -> None:
         raise Conflict(f"the partition {name} lacks disk space: {found.storage_problem}")
     if found.missing_voters:
         raise Conflict(f"the partition {name} is not ready: {found.missing_voters}; try again shortly")
+    if found.is_paused:
+        raise _paused_error(name)
+
+
+async def _check_source(call: Call, name: str) -> None:
+    """Raise `Conflict` if the partition is paused, because the tenant's executions would run in the target."""
+    try:
+        found = await wire.inspect(_calls(call), name, timeout_s=CHECK_S)
+    except ThaiyyalError:
+        return  # The move waits for the partition.
+    if found.is_paused:
+        raise _paused_error(name)
+
+
+def _paused_error(name: str) -> Conflict:
+    return Conflict(
+        f"the partition {name} is paused after a restore or recovery; run `thaiyyal-node cluster resume` first"
+    )
 
 
 async def _view(call: Call, record: TenantRecord) -> TenantView:

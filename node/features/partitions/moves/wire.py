@@ -34,6 +34,7 @@ class Inspection(Struct, frozen=True, array_like=True):
     missing_voters: str
     departure: Departure | None
     remaining_items: int | None
+    is_paused: bool = False  # after a restore or recovery
 
 
 async def inspect(

@@ -26,7 +26,7 @@ from node.features.access.workload_identity.state import (
     WorkloadPublicKey,
     get_issuer_state,
 )
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 
@@ -104,7 +104,7 @@ def test_the_second_update_from_the_same_revision_is_rejected():
 @pytest.mark.parametrize(("node", "issuer"), [("", "https://flows.example.org"), ("n1", "")])
 def test_a_restored_cluster_has_no_keys_but_retains_its_domain_and_configured_issuer(node, issuer):
     machine = with_names(issuer_node=node, next=key("b"), before=(key("c"),))
-    machine.do(ResumeAfterRestore())
+    machine.do(PauseAfterRestore())
     names = get_issuer_state(machine.state)
     assert (names.published(), names.domain, names.issuer) == ([], "domain", issuer)
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import gzip
 import json
+import math
 import random
 import shutil
 import sqlite3
@@ -17,6 +18,7 @@ import pytest
 
 from cli.doctor.audit_checks import findings
 from node.caller import Caller
+from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import START, extend_chain
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
 from node.errors import Conflict, NotFound, RequestInvalid, Unavailable
@@ -522,7 +524,7 @@ def test_archived_segments_are_evicted_first_and_unarchived_ones_never_expire():
         newest_first = [msgspec.structs.replace(one, number=n, archive=n in (3, 4)) for n in (5, 4, 3, 2, 1)]
         found = select_retained(
             newest_first,
-            SegmentDiskBudget(room, room),
+            SegmentDiskBudget(room, room, room),
             lambda each: each.number <= past,
             has_archive=has_archive,
         )
@@ -538,7 +540,19 @@ def test_archived_segments_are_evicted_first_and_unarchived_ones_never_expire():
     assert (keeps(50, past=3), keeps(50, past=3, has_archive=False)) == ([1, 2, 4, 5], [4, 5])
 
 
-def test_segments_are_evicted_on_a_filling_disk_but_retain_a_minimum_share():
-    assert compute_disk_budget(20_000, used=100, free=900_000, total=1_000_000) == (20_000, 20_000)
-    assert compute_disk_budget(20_000, used=6_000, free=0, total=10_000) == (5_000, 5_000)
-    assert compute_disk_budget(20_000, used=500, free=0, total=10_000) == (-500, 1_000)
+def test_a_filling_disk_displaces_only_archived_segments():
+    assert compute_disk_budget(20_000, used=100, free=900_000, total=1_000_000) == (20_000, 20_000, 20_000)
+    assert compute_disk_budget(20_000, used=6_000, free=0, total=10_000) == (5_000, 20_000, 5_000)
+    assert compute_disk_budget(0, used=500, free=0, total=10_000) == (-500, math.inf, 1_000)
+
+
+@pytest.mark.parametrize("free", [0, 10**12])
+def test_by_default_no_unarchived_segment_is_deleted_before_it_expires(free):
+    one = msgspec.structs.replace(audit_segments.BEFORE_ALL, size=15 * 10**9)
+    newest_first = [msgspec.structs.replace(one, number=n, archive=n == 3) for n in (5, 4, 3, 2, 1)]
+    budget = compute_disk_budget(
+        Settings().audit_disk_bytes, used=5 * one.size, free=free, total=free + 5 * one.size
+    )
+    found = select_retained(newest_first, budget, lambda each: each.number == 1, has_archive=False)
+    assert [each.number for each in found] == [5, 4, 2]
+    assert Settings().audit_rows_max > 10**15

@@ -14,7 +14,7 @@ from node.coordinator.state.limits import DataLimits, Limits
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader, StorageFull
 from node.features.audit.log.verification.export_verifier import read_authorities
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.background import ErasureService
@@ -70,7 +70,7 @@ async def test_an_unavailable_voter_is_listed_until_it_confirms_or_is_removed(of
 async def test_after_a_restore_the_disks_are_scrubbed_again(office):
     await office.erase(ANN, now=True)
     await office.confirm("n1")
-    await office.do(ResumeAfterRestore())
+    await office.do(PauseAfterRestore())
     assert waits(await office.step()) == {"voters": ["n1"]}
     await office.confirm("n1")
     assert (await office.step())["receipt"]["receipt"]["restored"]

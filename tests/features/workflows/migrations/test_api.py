@@ -8,7 +8,7 @@ import contextlib
 import pytest
 
 from node.coordinator.state.invariants import check_invariants
-from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.state import PauseAfterRestore, ResumeCluster
 from node.features.executions.explanations.why import explain_execution
 from node.features.workflows.migrations.background import Migrator
 from node.features.workflows.migrations.state import PROGRESS
@@ -188,7 +188,8 @@ async def test_a_restored_cluster_stops_its_migrations(node, client):
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.commands.propose(ResumeAfterRestore())
+    await node.level2.engine.commands.propose(PauseAfterRestore())
+    await node.level2.engine.commands.propose(ResumeCluster())
     await until(lambda: not live(node)[0].is_migrating)
     stopped = await client.migrations.get("w", begun.id)
     assert (stopped.status, "restored" in stopped.outcome) == ("stopped", True)

@@ -3,6 +3,7 @@
 import { Network } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
+import { PauseAlarm } from "./PauseAlarm"
 
 export const page: Page = {
   place: 40,
@@ -12,6 +13,7 @@ export const page: Page = {
   key: "c",
   icon: Network,
   may: "cluster:read",
+  Alarm: PauseAlarm,
 }
 
 const Cluster = lazy(() => import("./Cluster"))

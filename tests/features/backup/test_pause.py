@@ -1,0 +1,113 @@
+"""A restored or recovered cluster sends nothing until it is resumed."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from node.features.backup.recovery import recover_single
+from node.features.backup.restore import restore_backup
+from node.features.backup.state import ResumeCluster
+from raft.storage_api import Config
+from tests.features.backup.test_backup import back_up, node, settled
+from tests.support.nodes.embedded_node import embedded_node, run_cli
+from tests.support.servers.ledger import ledger
+from tests.unit.raft.test_offline import add_config
+from tests.waiting import eventually, until
+from thaiyyal.client import ApiError
+
+OPTIONS = ("--allow-http", "--allow-localhost")
+
+
+@pytest.mark.parametrize("how", ["restore", "recover"])
+async def test_the_pause_survives_a_restart_and_leaves_no_write_in_doubt(tmp_path, how):
+    async with node(tmp_path / "a") as rig:
+        await back_up(rig.engine, tmp_path / "file")
+        node_id = rig.log.node_id
+    folder = tmp_path / ("b" if how == "restore" else "a")
+    if how == "restore":
+        restore_backup(tmp_path / "file", folder)
+    else:
+        add_config(folder, Config({node_id: "h:1", "x": "h:3"}, {}))
+        await asyncio.to_thread(recover_single, folder)
+    async with node(folder) as rig:
+        write, unwanted = await rig.engine.starts.start([rig.request("write"), rig.request("write")])
+        await settled(rig.engine)
+        assert rig.engine.leader.scheduler.dispatched_total == 0
+    async with node(folder) as rig:
+        scheduler = rig.engine.leader.scheduler
+        await rig.engine.operations.cancel(unwanted.id)
+        assert (await rig.engine.executions.get(unwanted.id, wait_s=5)).status == "cancelled"
+        assert (scheduler.dispatched_total, len(scheduler), rig.engine.serves("default")) == (0, 1, False)
+        await rig.engine.commands.propose(ResumeCluster())
+        await until(lambda: scheduler.dispatched_total == 1)
+        [attempt] = rig.engine.state.executions[write.id].attempts.values()
+        assert (attempt.failures, attempt.is_unsure, rig.engine.serves("default")) == (0, False, True)
+
+
+def waiting_then(*steps: dict, **more: object) -> dict:
+    """Return a workflow that waits for the signal `go`, and then runs the steps in order."""
+    nodes = [{"id": "wait", "type": "wait_signal", "data": {"name": "go"}}, *steps]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in zip(nodes, steps, strict=False)]
+    return {"language": 2, "nodes": nodes, "edges": edges, **more}
+
+
+def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_path):
+    with ledger() as sink:
+
+        def post(name: str) -> dict:
+            return {"id": name, "type": "http", "data": {"method": "POST", "url": sink.url(name), "body": {}}}
+
+        say = {"id": "say", "type": "log", "data": {"message": "hello"}}
+        with embedded_node(tmp_path / "a", *OPTIONS) as old, old.client() as client:
+            paid, wanted, harmless = (
+                client.start(waiting_then(*steps)).id
+                for steps in ([say, post("pay"), post("mail")], [post("ship")], [say])
+            )
+            records = client.audit.seal()["last"]
+            small = ("cluster", "backup", str(tmp_path / "small"), "--without-audit", "--force", "--json")
+            eventually(lambda: json.loads(old.cli(*small).stdout)["audit_records_left_out"] == records)
+            assert old.cli("cluster", "backup", str(tmp_path / "file")).returncode == 0
+            client.signal(paid, "go")
+            eventually(lambda: sink.of("mail"), what="the payout")
+        done = run_cli("cluster", "restore", str(tmp_path / "file"), "--data-dir", str(tmp_path / "b"))
+        assert "cluster resume" in done.stderr
+
+        with embedded_node(tmp_path / "b", *OPTIONS) as new, new.client() as client:
+            assert new.wait_event("coordinator.paused")["what_to_type"] == "thaiyyal-node cluster resume"
+            for id in (paid, wanted, harmless):
+                client.signal(id, "go")
+            listed = new.request("GET", "/v1/audit?limit=500")["records"]
+            assert {each["number"] for each in listed} >= set(range(1, records + 1))
+
+            assert client.why(paid)["to_change"] == "thaiyyal-node cluster resume"
+            assert [(each["code"], each["waiting"]) for each in client.blockers()["blockers"]] == [
+                ("cluster_paused", 3)
+            ]
+            assert "cluster resume" in new.cli("doctor").stdout
+            assert "cluster resume" in new.cli("status").stdout
+
+            review = json.loads(new.cli("cluster", "resume", "--dry-run", "--json").stdout)
+            assert [(each["id"], each["steps"]) for each in review["writes"]] == [
+                (paid, ["pay"]),
+                (wanted, ["ship"]),
+            ]
+            first = new.request("GET", "/v1/cluster/pause/writes?limit=1")
+            second = new.request("GET", f"/v1/cluster/pause/writes?limit=1&cursor={first['cursor']}")
+            assert [page["items"][0]["id"] for page in (first, second)] == [paid, wanted]
+            refused = new.cli("cluster", "resume")
+            assert (refused.returncode, paid in refused.stdout) == (2, True)
+            with pytest.raises(ApiError) as error:
+                client.cluster.resume()
+            assert error.value.status == 409
+            assert [each.name for each in client.cluster.pause_status().paused] == ["default"]
+            assert (len(sink.of("pay")), sink.of("ship")) == (1, [])
+
+            client.terminate(paid)
+            assert new.cli("cluster", "resume", "--yes").returncode == 0
+            assert [client.wait(id).status for id in (wanted, harmless)] == ["completed", "completed"]
+            assert [len(sink.of(name)) for name in ("pay", "mail", "ship")] == [1, 1, 1]
+            assert len(new.request("GET", "/v1/audit?action=resumeCluster")["records"]) == 1
+            assert client.cluster.resume().paused == ()
