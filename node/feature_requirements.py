@@ -34,14 +34,20 @@ from node.language.mocks.sample_steps import SAMPLED_TYPES
 from node.language.policies.placement import FIELD_LABELS
 from node.language.policies.policy import WorkflowPolicy, item_keys_in, key_expressions_in
 from node.language.v2.child_workflows import version_label_paths
-from node.language.v2.expressions.functions import FUNCTIONS_ADDED_IN_0_23
+from node.language.v2.expressions.functions import FUNCTIONS_ADDED_IN_0_23, FUNCTIONS_ADDED_IN_0_24
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.facts import facts_in
+from node.language.v2.lint.markup import markup_templates
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.code import CODE
 from node.language.v2.steps.lifecycle import is_built_in
 from node.language.v2.steps.tags import SET_TAGS
+
+FUNCTION_LEVELS: Final = dict.fromkeys(FUNCTIONS_ADDED_IN_0_23, LEVEL_0_23) | dict.fromkeys(
+    FUNCTIONS_ADDED_IN_0_24, LEVEL_0_24
+)
+"""The feature level that each newer expression function needs."""
 
 HAS_ANALYTICS_STEP: Final = "it has a step of type `analytics`"
 
@@ -173,9 +179,15 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for field in item_keys_in(policy)
     ]
     needs += [
-        FeatureRequirement(LEVEL_0_23, place, f"an expression calls `{name}`")
+        FeatureRequirement(FUNCTION_LEVELS[name], place, f"an expression calls `{name}`")
         for place, expression in _expressions_in(definition, places, policies)
-        for name in sorted(FUNCTIONS_ADDED_IN_0_23.intersection(call.name for call in expression.calls))
+        for name in sorted(FUNCTION_LEVELS.keys() & {call.name for call in expression.calls})
+    ]
+    needs += [
+        FeatureRequirement(LEVEL_0_24, path, "a template inserts a value into markup")
+        for step in definition.steps
+        if definition.level > 1 and definition.parameters_of(step)
+        for path, _, _ in markup_templates(definition, step)
     ]
     needs += [
         FeatureRequirement(LEVEL_0_24, f"edges[{index}].sourceHandle", "an edge starts at the port `always`")

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any
 
 from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed
-from thaiyyal.contract.fields import Code, Secret
+from thaiyyal.contract.fields import Code, Html, Secret, raw
 from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 from thaiyyal.files import File
 from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
@@ -69,6 +69,7 @@ __all__ = [
     "File",
     "GraphQLError",
     "GraphQLResponse",
+    "Html",
     "NondeterminismError",
     "NotRecorded",
     "Progress",
@@ -82,6 +83,7 @@ __all__ = [
     "Unreachable",
     "WaitTimeout",
     "WorkflowContext",
+    "raw",
     "step_type",
     "trigger",
     "workflow",

@@ -1,8 +1,10 @@
-"""The `Secret` and `Code` field types. At run time and for type checkers, both are `str`."""
+"""The `Secret`, `Code` and `Html` field types. At run time and for type checkers, they are `str`."""
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple
+from typing import Annotated, Final, NamedTuple, TypeVar
+
+_T = TypeVar("_T")
 
 
 class Flag(NamedTuple):
@@ -16,3 +18,14 @@ Secret = Annotated[str, Flag("x-secret")]
 
 Code = Annotated[str, Flag("x-code")]
 """A field that the external system executes, such as SQL or a shell command. Templates are not allowed."""
+
+Html = Annotated[str, Flag("x-html")]
+"""A field that holds HTML or XML. The values of templates in it are escaped."""
+
+MARKUP_FLAGS: Final = ("x-html", "x-block-kit", "x-adaptive-card")
+"""The flags of fields that hold markup: HTML, Slack's Block Kit, and Adaptive Cards."""
+
+
+def raw(markup: _T) -> _T:
+    """Declare that a computed argument of `ctx.call` is trusted markup. Escape the values in it yourself."""
+    return markup

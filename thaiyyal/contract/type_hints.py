@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import read_docstring, shortened
-from thaiyyal.contract.fields import Code, Flag, Secret
+from thaiyyal.contract.fields import MARKUP_FLAGS, Code, Flag, Html, Secret
 
 Json = dict[str, Any]
 
@@ -46,8 +46,8 @@ _BY_CLASS: Final[tuple[tuple[type | tuple[type, ...], Json], ...]] = (
     (abc.Mapping, {"type": "object"}),
     ((abc.Sequence, abc.Set), {"type": "array"}),
 )
-_FIELD_TYPES: Final = {"Code": Code, "Secret": Secret}
-_FLAGS: Final = ("x-code", "x-secret")
+_FIELD_TYPES: Final = {"Code": Code, "Html": Html, "Secret": Secret}
+_FLAGS: Final = ("x-code", "x-secret", *MARKUP_FLAGS)
 _BOUNDS: Final = {"ge": "minimum", "le": "maximum", "gt": "exclusiveMinimum", "lt": "exclusiveMaximum"}
 _SECRET: Final = re.compile(r"secret|token|passw|pwd|credential|auth|key$|dsn|://[^/]*@", re.IGNORECASE)
 

@@ -17,6 +17,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from thaiyyal import step_types
+from thaiyyal.contract.fields import MARKUP_FLAGS, raw
 from thaiyyal.contract.introspection import describe_step
 from thaiyyal.contract.type_hints import has_flag
 from thaiyyal.step_types import UserStepType
@@ -41,6 +42,9 @@ _NOT_CALLABLE: Final = {
     **dict.fromkeys(("for_each", "while_loop", "race", "code", "task"), "write it in Python"),
     **dict.fromkeys(("retry", "timeout", "try_catch"), "use ctx.with_policy() or Python"),
 }
+
+_RAW: Final = object()
+"""A computed argument that is wrapped in `raw()`."""
 
 Policy = Mapping[str, Any]
 
@@ -286,10 +290,13 @@ def with_seconds(value: Any) -> Any:
 
 @cache
 def _fixed_fields(declared: UserStepType) -> frozenset[str]:
-    """Return the parameters that the engine accepts only as literals: the connection, and those that hold code."""
+    """Return the parameters whose literals the engine must see: the connection, and those that hold code or markup."""
     fields = describe_step(declared)["schema"]["properties"]
+    flags = ("x-code", *MARKUP_FLAGS)
     return frozenset(
-        name for name, each in fields.items() if "x-connection" in each or has_flag(each, "x-code")
+        name
+        for name, each in fields.items()
+        if "x-connection" in each or any(has_flag(each, flag) for flag in flags)
     )
 
 
@@ -308,6 +315,8 @@ def _site(method: str, target: str, arguments: Mapping[str, Any], policy: Policy
 def _as_data(value: Any, path: str) -> Any:
     if value is UNKNOWN:
         return f"{{{{ {path} }}}}"
+    if value is _RAW:
+        return f"{{{{ {path}.raw() }}}}"
     if isinstance(value, dict):
         return {key: _as_data(each, f"{path}[{json.dumps(key)}]") for key, each in value.items()}
     return value
@@ -326,6 +335,8 @@ def _argument(source: FunctionSource, node: ast.expr) -> Any:
     value = with_seconds(source.constant(node))
     if _is_json(value):
         return value
+    if isinstance(node, ast.Call) and source.resolve(node.func) is raw:
+        return _RAW
     if isinstance(node, ast.Dict):
         keys = [key and source.constant(key) for key in node.keys]
         members = [_argument(source, each) for each in node.values]

@@ -12,6 +12,7 @@ from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.feature_requirements import FUNCTION_LEVELS
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
     RELEASED_CONCURRENCY_MAX,
@@ -23,7 +24,6 @@ from node.features.triggers.deliveries.verification import check_secrets
 from node.features.triggers.queries import read_definition
 from node.features.triggers.run_requests import check_input_templates
 from node.features.triggers.webhooks.settings import is_released_webhook, with_default_secret
-from node.language.v2.expressions.functions import FUNCTIONS_ADDED_IN_0_23
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.values.references import find_json_references
@@ -55,8 +55,8 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
         check_message_triggers_supported(call)
     if fields.concurrency.key is not None:
         expressions.append(compile_expression(fields.concurrency.key))
-    for name in sorted(FUNCTIONS_ADDED_IN_0_23 & {each.name for one in expressions for each in one.calls}):
-        call.check_level(LEVEL_0_23, f"calls of {name}()")
+    for name in sorted(FUNCTION_LEVELS.keys() & {each.name for one in expressions for each in one.calls}):
+        call.check_level(FUNCTION_LEVELS[name], f"calls of {name}()")
     reads_request = any("request" in each.names for each in expressions)
     if definition.webhook is not None and (reads_request or not is_released_webhook(fields.when)):
         call.check_level(LEVEL_0_23, "these webhook settings")

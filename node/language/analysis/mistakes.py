@@ -26,6 +26,7 @@ from node.language.v2.lint.fallbacks import check_fallbacks
 from node.language.v2.lint.fields import check_ineffective_fields, check_misplaced_fields, check_time_zones
 from node.language.v2.lint.lifecycle_checks import check_restarts
 from node.language.v2.lint.loops import check_null_cursors
+from node.language.v2.lint.markup import check_markup
 from node.language.v2.lint.names import check_hyphenated_names, check_missing_input, check_misspelled_inputs
 from node.language.v2.lint.placeholders import check_placeholders
 from node.language.v2.lint.ports import check_edge_ports, check_lost_error_ports, check_port_names
@@ -54,6 +55,7 @@ _VERSION_2_CHECKS: Final = (
     check_format_steps,
     check_signed_links,
     check_placeholders,
+    check_markup,
     check_merges,
     check_dropped_inputs,
     check_unread_validations,

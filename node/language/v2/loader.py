@@ -45,6 +45,12 @@ from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
 from node.language.v2.steps.json_templates import compile_json_template
+from node.language.v2.steps.markup_templates import (
+    MarkupPlace,
+    body_place,
+    compile_markup_template,
+    step_place,
+)
 from node.language.v2.steps.query_templates import compile_query_template
 from node.language.v2.steps.respond import RESPOND
 from node.language.v2.steps.url_templates import compile_url_template
@@ -59,7 +65,7 @@ _TYPES_HINT: Final = (
     "; common types are http, condition, switch, for_each, set, expression, delay and approval. "
     'For all types, see "Built-in step types" in the manual, or GET /v1/step-types'
 )
-_KEY_FIELDS: Final[KeyFields] = {
+_KEY_FIELDS: Final[Mapping[str, KeyFields]] = {
     "cache_key": True,
     "key": True,
     "args": {"key": True},
@@ -235,7 +241,10 @@ class _Loader:
         elif is_users or type_name != CODE:
             self.check_custom_fields(f"{path}.data", type_name, data)
         own = self.custom_types.get(named if type(named) is str else type_name)
-        fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
+        markup = step_place(own.parameters.schema, type_name) if own is not None and own.parameters else None
+        fields = self.data(
+            path, shape, data, None if own is None else schema_with_code(own, type_name), markup
+        )
         exposed = (
             exposed_secrets(type_name, fields.expressions) if fields.secrets and shape is not _OPEN else ()
         )
@@ -264,7 +273,12 @@ class _Loader:
             self.problem(path, str(error))
 
     def data(
-        self, path: str, shape: StepShape, data: Mapping[str, Any], with_code: dict[str, Any] | None
+        self,
+        path: str,
+        shape: StepShape,
+        data: Mapping[str, Any],
+        with_code: dict[str, Any] | None,
+        markup: MarkupPlace | None,
     ) -> StepData:
         fields: dict[str, Any] = from_json(dict(data))
         expressions: list[CompiledExpression] = []
@@ -298,7 +312,14 @@ class _Loader:
                 elif name == "query" and shape is SHAPES["http"]:
                     own = compile_query_template(value, fields)
                 elif name == "body" and type(value) is str and shape in (SHAPES["http"], SHAPES[RESPOND]):
-                    own = compile_json_template(value, fields)
+                    place = body_place(fields, is_response=shape is SHAPES[RESPOND])
+                    own = (
+                        compile_markup_template(value, place)
+                        if place
+                        else compile_json_template(value, fields)
+                    )
+                elif markup is not None and (place := markup.member(fields, name)):
+                    own = compile_markup_template(value, place, _KEY_FIELDS.get(name, False))
                 if own is not None:
                     own_templates[name] = own
                     del templated[name]

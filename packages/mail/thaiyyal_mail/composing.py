@@ -33,6 +33,7 @@ _CID_URL: Final = re.compile(
     r"""(?i)(?<=")cid:[^"<>]{1,800}|(?<=')cid:[^'<>]{1,800}|(?<=[=(])cid:[^\s"'()<>]{1,800}"""
 )
 """Matches a `cid:` URL in an HTML attribute or in a CSS `url()`, with or without quotes."""
+_UNQUOTED: Final = re.compile(r"""<[A-Za-z](?:[^<>"']|"[^"]*"|'[^']*')*\Z""")
 _CONTENT_ID: Final = re.compile(r"[\w.+-]+", re.ASCII)
 _OURS: Final = re.compile(
     r"from|to|b?cc|sender|reply-to|subject|date|message-id|mime-version|(content|resent)-.*"
@@ -103,6 +104,10 @@ def filled(html: str | None, parameters: Mapping[str, Any] | None) -> str | None
             raise invalid(f"html has {place[0]}, and {place[1]} is not in parameters: add it there")
         value = "" if parameters[place[1]] is None else parameters[place[1]]
         text = escape(value if isinstance(value, str) else as_json(value, "parameters").strip('"'))
+        if _UNQUOTED.search(
+            html, max(place.start() - 200, 0), place.start()
+        ):  # A space would end the attribute.
+            text = re.sub(r"\s", lambda space: f"&#{ord(space[0])};", text)
         _check_size(size := size + len(text))
         return text
 

@@ -8,6 +8,7 @@ from typing import Any, Final, TypedDict
 
 from thaiyyal import ConnectionFailed, step_type
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.markup import BlockKit
 from thaiyyal_kit.sockets import writing
 from thaiyyal_kit.web import Answer
 from thaiyyal_kit.webhooks import Webhook, checked_links, shown
@@ -71,8 +72,8 @@ async def post(
 
 
 @step_type("slack.post_blocks")
-async def post_blocks(*, text: str, blocks: list[dict[str, Any]], connection: Slack) -> Posted:
-    """Posts a Block Kit message. Markup and mentions in its blocks are interpreted.
+async def post_blocks(*, text: str, blocks: BlockKit, connection: Slack) -> Posted:
+    """Posts a Block Kit message. The values of templates in its markup are escaped.
 
     Args:
         text: The text to show in notifications.

@@ -9,6 +9,7 @@ from urllib.parse import urljoin
 from thaiyyal import ConnectionFailed, step_type
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.files import as_json
+from thaiyyal_kit.markup import AdaptiveCard
 from thaiyyal_kit.sockets import writing
 from thaiyyal_kit.webhooks import Webhook, checked_links, shown
 
@@ -82,8 +83,8 @@ async def post(
 
 
 @step_type("teams.post_card")
-async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
-    """Posts an Adaptive Card. Markup and mentions in it are interpreted.
+async def post_card(*, card: AdaptiveCard, connection: Teams) -> Posted:
+    """Posts an Adaptive Card. The values of templates in its Markdown are escaped.
 
     Args:
         card: An Adaptive Card, as exported by the Adaptive Cards Designer.

@@ -202,7 +202,12 @@ def test_a_called_workflow_that_is_missing_from_the_file_is_listed_as_required()
                 "It", "emailSend", 2.1, {"toEmail": "a@example.com, b@example.com", "html": "={{ $json.a }}"}
             ),
             "mail.send",
-            {"to": ["a@example.com", "b@example.com"]},
+            {"to": ["a@example.com", "b@example.com"], "html": "{{ raw(item.sent.html) }}"},
+        ),
+        (
+            node("It", "emailSend", 2.1, {"toEmail": "a@example.com", "html": "=<p>{{ $json.a }}</p>"}),
+            "mail.send",
+            {"html": "<p>{{ item.sent.html1 }}</p>"},
         ),
         (
             node(

@@ -10,6 +10,7 @@ import pytest
 from tests.packages.servers.mail import CORPUS
 from tests.transcripts import transcribed
 from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal_mail.composing import filled
 from thaiyyal_mail.parsing import parse
 
 needs_corpus = pytest.mark.skipif(not CORPUS, reason="needs CPython's test suite")
@@ -139,3 +140,8 @@ def test_an_attached_mail_in_base64_is_decoded():
     inner = b"Subject: a\r\n\r\nb\r\n"
     mail = parse(b"Content-Type: message/rfc822\nContent-Transfer-Encoding: base64\n\n" + b64encode(inner))
     assert (mail["attachments"], mail["problems"]) == ([inner], [])
+
+
+def test_a_parameter_cannot_add_an_attribute():
+    html = filled('<a id="b" title=%(a)s href="%(a)s">%(a)s</a>', {"a": "x y"})
+    assert html == '<a id="b" title=x&#32;y href="x y">x y</a>'

@@ -24,6 +24,7 @@ from node.language.spelling import likely_spelling
 from node.language.steps.json_text import decode_as_0_23, decode_whole
 from node.language.v2.expressions import bytes_functions, dates, operators
 from node.language.v2.expressions.date_patterns import pattern_problem
+from node.language.v2.expressions.escaping import SYNTAXES
 from node.language.v2.expressions.numeric_strings import (
     CHECKED_FUNCTIONS,
     ORDERING_FUNCTIONS,
@@ -294,6 +295,15 @@ def text_of(value: Value) -> str:
     """Convert any value to text. Arrays and objects become JSON."""
     text = operators.scalar_text(value)
     return text if text is not None else _to_json(value)
+
+
+def _escape(value: Value, syntax: Value = "html") -> str:
+    if type(syntax) is not str or syntax not in SYNTAXES:
+        raise ExpressionError(f"the syntax must be one of {', '.join(SYNTAXES)}")
+    text = SYNTAXES[syntax].escape_after("")(text_of(value))
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ExpressionError(f"the escaped text is longer than {TEXT_LENGTH_MAX} characters")
+    return text
 
 
 def _text_in(value: Value, encoding: Value = None) -> str:
@@ -890,6 +900,16 @@ FUNCTIONS: dict[str, FunctionSpec] = {
         "a percent-encoded string decoded; `+` is left unchanged",
         newer_from=0,
     ),
+    "escape": FunctionSpec(
+        1, 2, _escape, "a value escaped for html (the default), xml, markdown or mrkdwn", newer_from=0
+    ),
+    "raw": FunctionSpec(
+        1,
+        1,
+        lambda v: v,
+        "the value itself, which a template then inserts into markup unescaped",
+        newer_from=0,
+    ),
     # dates
     "parseDate": _date_function(
         dates.to_date, "a date parsed from an RFC 3339 or RFC 1123 string, or from Unix seconds"
@@ -936,12 +956,13 @@ FUNCTIONS: dict[str, FunctionSpec] = {
 }
 
 FUNCTIONS_ADDED_IN_0_23 = frozenset({"hmac"})
+FUNCTIONS_ADDED_IN_0_24 = frozenset({"escape", "raw"})
 """A workflow can call these functions only when the whole cluster supports them (node/feature_requirements.py)."""
 
 _TEXT_FUNCTIONS = frozenset(
     {
         "text", "string", "join", "padStart", "padEnd", "repeat", "upper", "lower", "toUpperCase", "toLowerCase",
-        "toJson", "base64", "sha256", "hmac", "encodeUrl", "link", "type",
+        "toJson", "base64", "sha256", "hmac", "encodeUrl", "escape", "link", "type",
     }
 )  # fmt: skip
 """The functions that build text. `trim`, `replace` and `substring` are not listed: they also extract numbers."""

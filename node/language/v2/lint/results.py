@@ -36,7 +36,7 @@ def check_whole_results(plan: Plan) -> Iterator[ValidationIssue]:
         body = data.get("body") if step.type == "http" else None
         sent = _WHOLE_RESULT.fullmatch(body) if type(body) is str else None
         for name, effect in sorted(uses | ({(sent[1], "send all of its fields")} if sent else set())):
-            source = _source_of(plan, steps, step, name)
+            source = source_of(plan, steps, step, name)
             if source is None or source.type not in _CONTENT_FIELDS:
                 continue
             if (name, effect) in uses or _CONTENT_FIELDS[source.type] == "value":
@@ -47,7 +47,8 @@ def check_whole_results(plan: Plan) -> Iterator[ValidationIssue]:
                 yield ValidationIssue(f"nodes[{step.step.index}].data", text)
 
 
-def _source_of(plan: Plan, steps: Mapping[str, StepPlan], step: StepPlan, name: str) -> StepPlan | None:
+def source_of(plan: Plan, steps: Mapping[str, StepPlan], step: StepPlan, name: str) -> StepPlan | None:
+    """Return the step whose result `input` or `node.ID` is, if that is certain."""
     if name != "input":
         return steps.get(name.removeprefix("node."))
     if len(step.sources) != 1 or step.type in OWN_ITEM_TYPES or plan.is_compensation_entry(step):

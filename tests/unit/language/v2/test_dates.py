@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from benchmarks.history import source_of
-from node.language.v2.expressions.functions import FUNCTIONS, FUNCTIONS_ADDED_IN_0_23
+from node.feature_requirements import FUNCTION_LEVELS
+from node.language.v2.expressions.functions import FUNCTIONS
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, emulate_release_0_1
 from node.language.v2.expressions.time_zones import zone_names, zone_of
@@ -195,7 +196,7 @@ def test_the_function_table_records_which_calls_older_releases_reject(release: s
         before = set(range(least, (most if greatest is None else greatest) + 1))
         now = set(range(row.arguments_min, (most if row.arguments_max is None else row.arguments_max) + 1))
         if release != "0.1.0":
-            ungated = set() if name in FUNCTIONS_ADDED_IN_0_23 else now
+            ungated = set() if name in FUNCTION_LEVELS else now
             assert ungated == before, (
                 f"{name}: a call that {release} refuses needs a feature level (ADR 0011)"
             )

@@ -158,7 +158,10 @@ def respond(builder: N8nNodeBuilder) -> list[ItemList]:
     builder.response, builder.has_effect = answer, True
     bypass = builder.skip_if_empty()
     head = _status_and_headers(builder, options)
-    builder.step("respond", {**head, "body": template(f"{answer}[0]")}, "send")
+    is_page = "html" in str(head["headers"]).lower()
+    builder.step(
+        "respond", {**head, "body": template(f"raw({answer}[0])" if is_page else f"{answer}[0]")}, "send"
+    )
     return [ItemList(builder.items, (*builder.ends, bypass))]
 
 

@@ -95,6 +95,25 @@ def _string_fields(builder: N8nNodeBuilder, fields: Tree) -> tuple[Tree, Tree]:
     return data, sent
 
 
+def _markup_field(builder: N8nNodeBuilder, name: str, given: Any, sent: Tree) -> Any:
+    """Return a field with a template for each expression, so that its value is escaped. Add their scripts to `sent`."""
+    if not is_computed(given):
+        return escape_templates(str(literal_value(given)))
+    pieces = split_template(given)
+    if len(pieces) == 3 and not (pieces[0] + pieces[2]).strip():  # The expression builds the whole message.
+        sent[name] = RawJavaScript(f"n8nText({builder.script(given)})")
+        return template(f"raw(item.sent.{name})")
+    builder.report_difference(
+        "the values in its markup are escaped, so put raw() around those that are markup"
+    )
+    for at in range(1, len(pieces), 2):
+        sent[f"{name}{at}"] = RawJavaScript(f"n8nText({builder.script('={{ ' + pieces[at] + ' }}')})")
+    return "".join(
+        template(f"item.sent.{name}{at}") if at % 2 else escape_templates(piece)
+        for at, piece in enumerate(pieces)
+    )
+
+
 def mail(builder: N8nNodeBuilder) -> list[ItemList]:
     given, version = builder.parameters, builder.node.type_version
     if version < 2:
@@ -109,8 +128,10 @@ def mail(builder: N8nNodeBuilder) -> list[ItemList]:
         "subject": given.get("subject", ""),
         **{name: value for name, value in optional.items() if value},
     }
-    fields |= {name: given.get(name, "") for name in ("text", "html") if form in (name, "both")}
+    fields |= {"text": given.get("text", "")} if form != "html" else {}
     data, sent = _string_fields(builder, fields)
+    if form != "text":
+        data["html"] = _markup_field(builder, "html", given.get("html", ""), sent)
     for name, value in (
         ("to", given.get("toEmail", "")),
         ("cc", options.get("ccEmail")),
@@ -155,7 +176,8 @@ def slack(builder: N8nNodeBuilder) -> list[ItemList]:
         channel.get("cachedResultName") or channel.get("value") if isinstance(channel, dict) else channel
     )
     data, sent = _string_fields(builder, {"text": given.get("text", "")})
-    data["blocks"] = [{"type": "section", "text": {"type": "mrkdwn", "text": data["text"]}}]
+    markup = _markup_field(builder, "mrkdwn", given.get("text", ""), sent)
+    data["blocks"] = [{"type": "section", "text": {"type": "mrkdwn", "text": markup}}]
     data["connection"] = builder.connection("slack", f"slack {channel}")
     builder.report_difference("it posts through the channel's incoming webhook, and the item has only ok")
     return [builder.act_for_each("slack.post_blocks", data, "[{ok: true}]", sent=sent)]
