@@ -162,7 +162,8 @@ def _key(secret: str, encoding: str = "") -> bytes:
         if encoding == "hex":
             key = unhexlify(key)
         elif encoding:
-            key = a2b_base64(key.removeprefix(b"whsec_"), strict_mode=True)
+            key = key.removeprefix(b"whsec_")
+            key = a2b_base64(key + b"=" * (-len(key) % 4), strict_mode=True)  # Senders may omit the padding.
     except ValueError:
         expected = (
             "the Standard Webhooks format (whsec_ followed by Base64)"

@@ -232,6 +232,16 @@ def test_svix_has_its_own_names_for_the_headers_of_standard_webhooks() -> None:
         STANDARD.check(headers={**own, "webhook-signature": None, "svix-id": None})
 
 
+@pytest.mark.parametrize("key", [b"k" * 31, b"k" * 32])
+def test_a_standard_secret_may_lack_its_padding(key: bytes) -> None:
+    signature = b64encode(hmac.digest(key, b"a.7.{}", "sha256")).decode()
+    headers = {"webhook-id": "a", "webhook-timestamp": "7", "webhook-signature": f"v1,{signature}"}
+    secret = f"whsec_{b64encode(key).decode()}"
+    for each in (secret, secret.rstrip("=")):
+        check_scheme("standard-webhooks", [each])
+        verify_signature("standard-webhooks", [each], headers, b"{}", 7)
+
+
 def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
     for sent in ("s3cret", "Bearer s3cret", "bearer s3cret"):
         verify_signature({"header": "Authorization"}, ["s3cret"], {"authorization": sent}, b"", 0)
