@@ -58,7 +58,9 @@ def _classes(
     help="Data class of a step's output. May be repeated.",
 )
 @click.option(
-    "--remove", is_flag=True, help="Remove the stored classification. Encrypted values stay encrypted."
+    "--remove",
+    is_flag=True,
+    help="Remove the stored and inherited classification. Encrypted values stay encrypted.",
 )
 @change_request_options
 @node_option
@@ -88,7 +90,9 @@ def mark_command(
         )
     if remove:
         call_node(addresses, lambda client: client.classification.remove(workflow))
-        text = f"removed the stored classification of {workflow}; encrypted values stay encrypted"
+        text = (
+            f"removed the stored and inherited classification of {workflow}; encrypted values stay encrypted"
+        )
         report_result(text, {"workflow": workflow, "removed": True}, as_json=as_json)
         return
     if is_given:

@@ -38,6 +38,8 @@ from thaiyyal.client import ApiError, Client
 
 versions_max: Final = 10
 """The number of versions that are retained for rollbacks: overall, and for each tenant that uses the package."""
+history_versions_max: Final = 200
+"""The number of newest versions that are retained while an ended execution needs them for a retry or a fork."""
 import_s_max: Final = 60.0
 _DESCRIBE_PROGRAM: Final = str(Path(__file__).with_name("describe_steps.py"))
 _SECRET_FILE: Final = re.compile(
@@ -240,8 +242,11 @@ async def surplus_versions(client: Client, stored: Sequence[Package]) -> list[st
         return []
     surplus, used = [], Counter([(await client.access.whoami())["tenant"]])
     for rank, each in enumerate(stored, 2):
-        tenants = {user["tenant"] for user in (await client.packages.get(each.pin)).needed_by or ()}
+        package = await client.packages.get(each.pin)
+        tenants = {user["tenant"] for user in package.needed_by or ()}
         used.update(tenants)
+        if package.in_history and rank <= history_versions_max:
+            continue
         if rank > versions_max and all(used[name] > versions_max for name in tenants):
             surplus.append(each.pin)
     return surplus

@@ -22,7 +22,6 @@ from cli.workflows.release_output import (
     release_lines,
     use_lines,
 )
-from node.language.classification.changes import describe_classification_changes
 from thaiyyal.api.workflows.names import LIVE
 from thaiyyal.api.workflows.releases import WorkflowLabels
 from thaiyyal.client import Client, ClientError
@@ -239,12 +238,6 @@ async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> 
         lines.insert(
             0, f"version {old} is rolled back; only `workflows release {found.id}@{old}` makes it live again"
         )
-    payloads = [(await client.get_workflow(found.id, version=each)).payload for each in (old, new)]
-    if changes := describe_classification_changes(*payloads):
-        lines += [
-            "warning: this changes which personal data is masked, found and erased",
-            *[f"  {one_line(each)}" for each in changes],
-        ]
     lines += use_lines(use)
     if old in use.executions:
         lines.append(

@@ -249,6 +249,7 @@ class Coordinator:
             leadership=leader.leadership,
             proposer=leader.proposer,
             commands=self.commands,
+            history_keep_s=self.settings.history_keep_s,
         )
         self.sweeper = Sweeper(
             replica=self.replica,

@@ -119,9 +119,8 @@ class Settings:
     recordings_bytes_max: int = 16 * 1024 * MIB
     """Maximum size of all recordings on this node; 0 disables recording. The oldest are deleted first, finished
     executions before live ones."""
-    recordings_keep_s: float = 7 * 86_400.0
-    """Time for which a recording is retained after its execution ends. Matches the retention of the large payloads it
-    references."""
+    recordings_keep_s: float = 30 * 86_400.0
+    """Time for which a recording is retained after its execution ends. Follows `history_keep_s` unless it is set."""
     analytics_keep_s: float = 400 * 86_400.0
     """Time for which the analytics tables retain executions. The default allows comparing a month with the same month a
     year earlier."""
@@ -250,6 +249,11 @@ class Settings:
             self.audit_disk_bytes // 400 if self.audit_disk_bytes else 1 << 62,
         )
 
+    def __post_init__(self) -> None:
+        """Retain payloads as long as the executions that refer to them."""
+        payloads = msgspec.structs.replace(self.limits.payloads, history_keep_s=self.history_keep_s)
+        object.__setattr__(self, "limits", msgspec.structs.replace(self.limits, payloads=payloads))
+
 
 FLOW_LIMITS: Final = (
     "executions_live_max",
@@ -270,6 +274,8 @@ FLOW_LIMITS: Final = (
     "dead_letters_max",
     "history_keep_s",
     "history_keep_max",
+    "payloads_bytes_max",
+    "payloads_count_max",
     "recordings_execution_bytes_max",
     "recordings_bytes_max",
     "recordings_keep_s",
@@ -280,7 +286,12 @@ FLOW_LIMITS: Final = (
     "audit_segment_max",
 )
 """The admission, scheduling and retention settings that an operator can change with `start --limit`."""
-_DEAD_LETTER_LIMITS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "count_max"}
+_REPLICATED_LIMITS: Final = {
+    "dead_letters_keep_s": ("dead_letters", "keep_s"),
+    "dead_letters_max": ("dead_letters", "count_max"),
+    "payloads_bytes_max": ("payloads", "bytes_max"),
+    "payloads_count_max": ("payloads", "count_max"),
+}
 
 
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
@@ -290,7 +301,7 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
     `sleep_after_s` may be 0.
     """
     changed: dict[str, float | int] = {}
-    dead_letter_changes: dict[str, float | int] = {}
+    replicated = settings.limits
     for name, text in limits.items():
         if name not in FLOW_LIMITS:
             raise ValueError(f"{name!r} is not a limit; the limits are {', '.join(FLOW_LIMITS)}")
@@ -306,14 +317,14 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             )
         if name == "audit_segment_max" and value > AUDIT_SEGMENT_RECORDS_MAX:
             raise ValueError(f"{name} must be at most {AUDIT_SEGMENT_RECORDS_MAX}, not {text}")
-        if name in _DEAD_LETTER_LIMITS:
-            dead_letter_changes[_DEAD_LETTER_LIMITS[name]] = value
+        if name in _REPLICATED_LIMITS:
+            group, limit = _REPLICATED_LIMITS[name]
+            updated = msgspec.structs.replace(getattr(replicated, group), **{limit: value})
+            replicated = msgspec.structs.replace(replicated, **{group: updated})
         else:
             changed[name] = value
     if "executions_live_max" in changed:  # In release 0.22.0, this was the limit of executions in memory.
         changed.setdefault("executions_in_memory_max", changed["executions_live_max"])
-    replicated = settings.limits
-    if dead_letter_changes:
-        updated = msgspec.structs.replace(replicated.dead_letters, **dead_letter_changes)
-        replicated = msgspec.structs.replace(replicated, dead_letters=updated)
+    if "history_keep_s" in changed:
+        changed.setdefault("recordings_keep_s", changed["history_keep_s"])
     return replace(settings, limits=replicated, **changed)  # type: ignore[arg-type]

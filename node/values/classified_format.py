@@ -66,6 +66,10 @@ class KeyScope(NamedTuple):
         )
 
 
+UPLOADS: Final = KeyScope(bytes(ROW_BYTES), ())
+"""The key scope of uploads that no execution has received yet. It needs only the tenant's class key."""
+
+
 def merge_classes(*classes: Iterable[str]) -> DataClasses:
     """Return the sorted union of the data classes."""
     return tuple(sorted(set().union(*classes)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Protocol
 
+from node.values.credentials import Credentials, may_have_credentials
 from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.references import fields_of, object_of
 
@@ -26,6 +27,15 @@ def bind_opaque_inputs(bind: InputBinder, given: bytes | None, *, is_stored: boo
 
     The result has the original values again. Raises ReferenceInvalid, and any error that `bind` raises.
     """
+    bound = _bind(bind, given, is_stored)
+    if given is None or bound is None or bound is given or not may_have_credentials(given):
+        return bound
+    return Credentials((), [given]).marked(
+        bound
+    )  # Binding encodes the values again, which removes their marks.
+
+
+def _bind(bind: InputBinder, given: bytes | None, is_stored: bool) -> bytes | None:
     if given is None or not is_opaque(given) or (fields := fields_of(given)) is None:
         return bind(given, (), is_stored)
     opaque = {key: value for key, value in fields if is_opaque(value)}

@@ -303,7 +303,14 @@ def text_of_element(element: bytes) -> str | None:
 def text_element(text: str) -> bytes:
     """Encode a string as a msgpack element."""
     data = text.encode("utf-8", "replace")
-    return b"\xdb" + len(data).to_bytes(4, "big") + data
+    return text_header(len(data)) + data
+
+
+def text_header(size: int) -> bytes:
+    """Return the shortest header for a string of `size` bytes. A wider one marks a credential (`credentials.py`)."""
+    if size < 256:
+        return bytes((0xA0 | size,) if size < 32 else (0xD9, size))
+    return b"\xda" + size.to_bytes(2, "big") if size < 65_536 else b"\xdb" + size.to_bytes(4, "big")
 
 
 _FILE: Final = codec.encode(Bytes(b""))

@@ -51,7 +51,7 @@ from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
 from node.values.references import full_size
 from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
-from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
 from node.worker.data_protection.task_transform import TaskTransform
 from node.worker.hosts.runner_calls import PackageCalls
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
@@ -223,9 +223,11 @@ class RunnerRuntime:
             loaded = self._plans[task.plan_hash]
             access = self._access(ticket, message, loaded) if has_access else NO_ACCESS
             if access is NO_ACCESS and (
-                (kind := loaded.kinds[task.segment]).python_steps or kind.http_client
+                (kind := loaded.kinds[task.segment]).python_steps
+                or kind.http_client
+                or may_read_credentials(task)
             ):
-                access = TaskAccess(None, None)  # its steps may ask for secrets
+                access = TaskAccess(None, None)  # It records the task's secrets and credentials.
             attempt = RunningAttempt(
                 ticket, wall_s, task, loaded, self._outbox, self._settings, access, start_by
             )

@@ -12,10 +12,11 @@ from node.api.connections import describe_http_error
 from node.api.requests.body_receiver import refuse_encoding
 from node.api.responses.problems import ApiError
 from node.api.shared.payload_transfers import UPLOAD_S_MAX
+from node.cluster.payloads.spool_file import SpoolFile
 from node.values.references import CHUNK_BYTES
 
 
-async def receive_to_file(call: Call, path: Path, bytes_max: int, too_large: Exception) -> int:
+async def receive_to_file(call: Call, path: Path | SpoolFile, bytes_max: int, too_large: Exception) -> int:
     """Write the request body to `path`, and return its size. Raises `ApiError` or `too_large`."""
     request = call.request
     if (request.content_length or 0) > bytes_max:

@@ -31,6 +31,7 @@ from node.language.v2.steps.code import is_code_step, turn_request
 from node.language.versions.fingerprint import parse_definition_json
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import ROW_BYTES, KeyScope, key_scopes_in, mask, merge_classes
+from node.values.credentials import Credentials
 from node.values.encrypted_format import from_store
 from node.values.encryption import NO_ENCRYPTION, DecryptionFailed
 from node.values.fields import Value
@@ -146,13 +147,21 @@ class FunctionReplayer:
         locks = [lock for lock in locks if lock.row not in seeds]
         masked = await self._mask_for_caller(x.tenant, locks) if found.tasks or found.error else ""
         cipher = self.node.vault.encryptor(x.tenant) or NO_ENCRYPTION
+        credentials = await asyncio.to_thread(Credentials, [stored])
         tasks = [
             FunctionTask(
-                [FunctionFrame(*each[:4], cipher.encrypt(codec.encode(masked or each[4]))) for each in frames]
+                [
+                    FunctionFrame(
+                        *each[:4], cipher.encrypt(credentials.marked(codec.encode(masked or each[4])))
+                    )
+                    for each in frames
+                ]
             )
             for frames in found.tasks
         ]
-        error = found.error and StepError(found.error[0], masked or found.error[1], step, retryable=False)
+        error = found.error and StepError(
+            found.error[0], masked or credentials.masked_text(found.error[1]), step, retryable=False
+        )
         return FunctionReplay(found.outcome, error, tasks, masked)
 
     async def _without_tenant_encryption(self, tenant: str, stored: bytes) -> bytes:

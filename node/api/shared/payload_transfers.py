@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from node.cluster.payloads.spool_file import SpoolFile
 from node.errors import Overloaded
 from node.values.encrypted_format import for_store
 from node.values.encryption import Encryptor
@@ -69,13 +69,22 @@ def spool_files(directory: Path, count: int) -> Iterator[list[Path]]:
             path.unlink(missing_ok=True)
 
 
-def encrypt_file(path: Path, encryptor: Encryptor) -> None:
-    """Encrypt a file in place."""
-    path.write_bytes(for_store(encryptor.encrypt(path.read_bytes())))
+@contextlib.contextmanager
+def encrypted_spool_files(directory: Path, count: int) -> Iterator[list[SpoolFile]]:
+    """Provide temporary files for user values, and delete them when the block ends."""
+    with spool_files(directory, count) as paths:
+        yield [SpoolFile(path) for path in paths]
 
 
-def write_with_head(head: bytes, body: Path, value: Path) -> None:
+def encrypt_file(source: SpoolFile, target: SpoolFile, encryptor: Encryptor) -> None:
+    """Write the encoded value in `source` to `target` as an encrypted payload, and delete `source`."""
+    target.write_bytes(for_store(encryptor.encrypt(source.read_bytes())))
+    source.unlink()
+
+
+def write_with_head(head: bytes, body: SpoolFile, value: SpoolFile) -> None:
     """Write `head`, followed by the content of the file `body`, to the file `value`."""
     with body.open("rb") as source, value.open("wb") as target:
         target.write(head)
-        shutil.copyfileobj(source, target, CHUNK_BYTES)
+        while chunk := source.read(CHUNK_BYTES):
+            target.write(chunk)

@@ -41,6 +41,7 @@ from node.language.v2.steps.approval_forms import (
 from node.values.class_keys import class_encryptor_for
 from node.values.classified_format import KeyScope, merge_classes
 from node.values.classified_inputs import CLASSIFICATION_NEEDED, hash_classified_keys, merge_classifications
+from node.values.credentials import ENCODED_MASK, Credentials, may_have_credentials
 from node.values.encrypted_format import (
     ENCRYPTED_MARKER,
     ENCRYPTED_TEXT_MARKER_BYTES,
@@ -116,6 +117,7 @@ class PayloadEngine(ClusterEngine):
                 response_type_of(type(request)),
                 tenant,
                 is_whole=getattr(request, "is_whole", False),
+                masks_credentials=getattr(request, "masks_credentials", False),
             )
         except ThaiyyalError as error:
             if not isinstance(request, Mutation):
@@ -129,6 +131,10 @@ class PayloadEngine(ClusterEngine):
         self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
     ) -> list[ExecutionView | ThaiyyalError]:
         """See Engine."""
+        if any(map(_has_copied_mask, requests)):
+            others = [request for request in requests if not _has_copied_mask(request)]
+            started = iter(await self.start(others, wait_s=wait_s) if others else [])
+            return [_copied_mask() if _has_copied_mask(request) else next(started) for request in requests]
         if self._crypto.has_older_members:
             requests = [
                 msgspec.structs.replace(request, inputs=self._crypto.for_members(request.inputs))
@@ -360,6 +366,8 @@ class PayloadEngine(ClusterEngine):
                     inputs, request.marks, request.tenant, request.execution_id
                 )
                 request = msgspec.structs.replace(request, row=row)
+            if inputs is not None and is_named and not request.only_signals:
+                inputs = await self._transform.decrypt_uploads(inputs, request.tenant)
             request = await self._prepare_signal(request)
             hasher = encryptor or (request.marks and await self._transform.hasher(request.tenant))
             if hasher:
@@ -498,11 +506,12 @@ class PayloadEngine(ClusterEngine):
         the large fields do, because the coordinator must read the rest. `class_encryptor` encrypts with the value's
         data classes.
         """
+        if (caller := current_caller()) is not None and caller.role and ENCODED_MASK in value:
+            raise _copied_mask()
         value = self._crypto.for_members(value)
         encryptor = class_encryptor or await self._crypto.encryptor_for_new(tenant)
         if not is_big:
             return value if encryptor is None else encryptor.encrypt(value)
-        caller = current_caller()
         # values from callers without a role are taken literally
         may_name = caller is None or caller.role != ""
         if may_name and not _is_plain(value):
@@ -513,6 +522,8 @@ class PayloadEngine(ClusterEngine):
                 return await self._encrypt_and_offload(
                     await self._transform.inline_uploads(value, tenant), class_encryptor, tenant
                 )
+        if may_name:
+            value = await self._transform.decrypt_uploads(value, tenant)
         return await self._encrypt_and_offload(value, encryptor, tenant)
 
     async def _encrypt_and_offload(self, value: bytes, encryptor: Encryptor | None, tenant: str) -> bytes:
@@ -532,6 +543,8 @@ class PayloadEngine(ClusterEngine):
     async def _fork(self, request: Query[A] | Mutation[A], fork: ForkOperation, tenant: str) -> A:
         """Prepare and send a fork like a start. If its inputs are encrypted, the leader requests the policy keys."""
         inputs, results = fork.inputs, fork.results
+        if ENCODED_MASK in (inputs or b""):
+            raise _copied_mask()
         encryptor = await self._crypto.encryptor_for_new(tenant)
         fork_content = msgspec.msgpack.encode([inputs, sorted(results.items())])
         entry = await self._transform.entry_for(request, tenant, is_big=True)
@@ -553,6 +566,7 @@ class PayloadEngine(ClusterEngine):
             fork = msgspec.structs.replace(fork, row=msgspec.msgpack.encode(row))
         if inputs is None:
             return await super().call_leader(_with_fork(request, fork))
+        inputs = await self._transform.decrypt_uploads(inputs, tenant)
         fields = fields_of(inputs)
         keys: dict[str, str] | None = None if entry is None else {}
         if encryptor is not None and fields is not None:
@@ -619,22 +633,36 @@ class PayloadEngine(ClusterEngine):
     # ---- responses -----------------------------------------------------------------------------------------
 
     async def _resolve_response(
-        self, response: Any, kind: Any, tenant: str, *, is_own: bool = False, is_whole: bool = False
+        self,
+        response: Any,
+        kind: Any,
+        tenant: str,
+        *,
+        is_own: bool = False,
+        is_whole: bool = False,
+        masks_credentials: bool = False,
     ) -> Any:
-        """Inline, decrypt or mask the values in a response, according to the caller's permissions."""
+        """Inline, decrypt or mask the values in a response, according to the caller's permissions.
+
+        With `is_whole`, the values go to steps and not to the caller, so their credentials are not masked.
+        """
         tenant = getattr(response, "tenant", tenant)
         if type(response) is ExecutionView and not (response.error or response.steps or response.cleanup):
             return await self._with_results(response, is_own=is_own)
         if (known := recorded_reads.get()) is not None:  # the leader decrypted these to compute the response
             known.update(getattr(response, "on_record", ()))
         mapper = mapper_of(kind)
-        values = [value for value, _ in values_in(response, mapper)] if mapper is not None else []
+        found = values_in(response, mapper) if mapper is not None else []
+        values = [value for value, _ in found]
         values = await self._inline_payloads(values, tenant) if any(map(_needs_resolving, values)) else []
         response, resolved = await self._crypto.answer(
             response, values, tenant, is_own=is_own, is_whole=is_whole
         )
         if mapper is None or not resolved:
             return response
+        if not is_whole:
+            by_name = None if masks_credentials else [is_big for _, is_big in found]
+            resolved = await self._crypto.mask_credentials(resolved, tenant, by_name=by_name)
         filled = iter(resolved)
         return mapper(response, lambda *_: next(filled))
 
@@ -649,7 +677,7 @@ class PayloadEngine(ClusterEngine):
         else:
             values = opaque = list(dict.fromkeys(opaque))
         _, values = await self._crypto.answer(None, values, view.tenant, is_own=is_own)
-        resolved = dict(zip(opaque, values, strict=True))
+        resolved = dict(zip(opaque, await self._crypto.mask_credentials(values, view.tenant), strict=True))
         results = {step: resolved.get(value, value) for step, value in results.items()}
         return msgspec.structs.replace(
             view, node_results=results, final_output=final and resolved.get(final, final)
@@ -686,7 +714,18 @@ class PayloadEngine(ClusterEngine):
             chunks = [chunk async for chunk in self._payloads.read(reference.hash, tenant)]
             return from_store(b"".join(chunks))
         except NotFound:
-            return to_json_reference(reference)  # expired after payloads.history_keep_s
+            return to_json_reference(reference)  # deleted since the response was built
+
+
+def _has_copied_mask(request: StartRequest) -> bool:
+    """Return whether a registered workflow would get the mask of a credential. A test run may."""
+    return (
+        ENCODED_MASK in (request.inputs or b"") and request.workflow_id is not None and not request.is_literal
+    )
+
+
+def _copied_mask() -> RequestInvalid:
+    return RequestInvalid("a value is the mask `[credential]`, copied from a response: send the actual value")
 
 
 def _with_slot(request: StartRequest, encryptor: TenantEncryptor | None) -> StartRequest:
@@ -716,15 +755,18 @@ def _is_plain(value: bytes | None) -> bool:
 def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
     """Return the response to a durable write whose values cannot be resolved now.
 
-    Results remain references. Encrypted values have no such form, so they give `OutcomeUnknown`, and never an error
-    that implies that nothing was done.
+    Results remain references. Encrypted values and credentials have no such form, so they give `OutcomeUnknown`, and
+    never an error that implies that nothing was done.
     """
     if not isinstance(response, ExecutionView):
         return OutcomeUnknown(f"the request succeeded, but its response cannot be read now: {error.message}")
     values = [*response.node_results.values(), response.final_output or _NIL]
     if response.error is not None:
         values.append(response.error.message.encode())
-    if not any(ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value for value in values):
+    if not (
+        any(ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value for value in values)
+        or Credentials(values)
+    ):
         return response
     return OutcomeUnknown(
         f"the request succeeded, but the results of execution {response.id} cannot be read now: {error.message}"
@@ -732,14 +774,14 @@ def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
 
 
 def _has_opaque_results(view: ExecutionView) -> bool:
-    """Return whether any result is a reference or is encrypted."""
+    """Return whether any result is a reference, is encrypted or may have a credential."""
     return any(map(_needs_resolving, view.node_results.values()))  # the final output is one of these
 
 
 def _needs_resolving(value: bytes) -> bool:
-    """Return whether a value contains a reference or ciphertext. The length check quickly rules out numbers."""
-    return len(value) > len(ENCRYPTED_TEXT_MARKER_BYTES) and (
-        is_opaque(value) or ENCRYPTED_TEXT_MARKER_BYTES in value
+    """Return whether a value may contain a reference, ciphertext or credential. The length rules out numbers."""
+    return (len(value) > 9 or value.startswith(b"\xda")) and (
+        is_opaque(value) or ENCRYPTED_TEXT_MARKER_BYTES in value or may_have_credentials(value)
     )
 
 

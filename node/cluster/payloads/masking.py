@@ -6,6 +6,8 @@ from collections.abc import Collection
 from contextvars import ContextVar
 from typing import Final
 
+from node.authorization.permissions import Permission, permits
+from node.caller import current_caller
 from node.cluster.classified_data import NO_KEY
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.state.extensions import Extension
@@ -40,3 +42,7 @@ class ReaderKeys(Extension):
         recorded. Raises `Unavailable`.
         """
         return ClassKeys(tenant_key), lambda lock: mask(lock.classes, NO_KEY)
+
+    async def shows_credentials(self, call_leader: LeaderCaller, tenant: str) -> bool:
+        """Return whether the caller may read credentials (node/values/credentials.py)."""
+        return permits(current_caller(), Permission.DATA_READ)

@@ -7,6 +7,7 @@ Classified values are decrypted only if the leader permits it, and are masked ot
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import compress
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct
@@ -22,18 +23,20 @@ from node.coordinator.run.value_protection import UNSUPPORTED
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
-from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL
+from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL, LEVEL_0_24
 from node.language.codec import CodecError, to_legacy_encoding
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     CLASSIFIED_TOKEN_PREFIX,
     HEAD_BYTES,
+    UPLOADS,
     KeyScope,
     is_classified_value,
     key_scope_at,
     key_scopes_in,
     key_scopes_in_text,
 )
+from node.values.credentials import Credentials
 from node.values.encrypted_format import (
     ENCRYPTED_MARKER,
     ENCRYPTED_TEXT_MARKER,
@@ -42,7 +45,7 @@ from node.values.encrypted_format import (
     tokens_in,
     wrap_encrypted_body,
 )
-from node.values.encryption import DecryptionFailed, TenantEncryptor
+from node.values.encryption import DecryptionFailed, Encryptor, TenantEncryptor
 from node.values.policy_keys import KEY_DIGEST
 
 T = TypeVar("T")
@@ -94,6 +97,13 @@ class ValueCrypto:
         `Unavailable`.
         """
         return await self._vault.encryptor_for_new(callers_tenant() if tenant is None else tenant)
+
+    async def encryptor_for_upload(self, tenant: str) -> Encryptor | None:
+        """Return the encryptor for an upload, which may turn out to be personal data if the node has a master key."""
+        encryptor = await self.encryptor_for_new(tenant)
+        if encryptor is not None or self._refuses_classified or self._level() < LEVEL_0_24:
+            return encryptor
+        return ClassKeys(await self.class_key(tenant)).encryptor(UPLOADS) if self._vault.has_masters else None
 
     def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
         """Return whether the tenant may have classified data, so that the leader should be queried.
@@ -172,6 +182,23 @@ class ValueCrypto:
             return _map_encrypted_texts(found, lambda text: keys.decrypt_text(text, masked)), readable
         except DecryptionFailed as error:
             raise Unavailable(f"a value cannot be decrypted: {error}") from None
+
+    async def mask_credentials(
+        self, values: list[bytes], tenant: str, *, by_name: Sequence[bool] | None = None
+    ) -> list[bytes]:
+        """Mask the credentials in the decrypted values of one response, unless the caller may read them.
+
+        `by_name` is false for each value in which only marked strings count. A caller without a role is the node, a
+        step, or a recipient that the workflow has chosen, such as the sender of a webhook request.
+        """
+        caller = current_caller()
+        if caller is None or not caller.role or self.call_leader is None:
+            return values
+        size, named = sum(map(len, values)), values if by_name is None else list(compress(values, by_name))
+        found = await offload_if_large(size, lambda: Credentials(named, () if by_name is None else values))
+        if not found or await self._reader_keys.shows_credentials(self.call_leader, tenant):
+            return values
+        return await offload_if_large(size, lambda: list(map(found.masked, values)))
 
     async def _decrypt_values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
         """Decrypt the parts of the values that use the tenant's data keys."""

@@ -61,6 +61,10 @@ class InputTransform:
     async def check_upload(self, name: bytes, tenant: str) -> None:
         """Raise `RequestInvalid` if a request may not refer to this payload."""
 
+    async def decrypt_uploads(self, value: bytes, tenant: str) -> bytes:
+        """Replace the references to encrypted uploads in an unclassified value with copies that steps can read."""
+        return value
+
     async def hasher(self, tenant: str) -> Encryptor:
         """Return the tenant's keyed hasher, for values that are compared but never read."""
         raise Conflict(UNSUPPORTED)

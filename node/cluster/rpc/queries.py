@@ -74,6 +74,8 @@ class Query(Struct, Generic[A], frozen=True, array_like=True):
     """
     is_cross_region: ClassVar[bool] = False
     """Whether the response has only totals and names, so that a worker outside the partition's regions may get it."""
+    masks_credentials: ClassVar[bool] = False
+    """Whether credentials are found by name in each `Value` of the response, as they always are in a `BigValue`."""
     read_as: ClassVar[Any] = None
     """The type to decode the response as, if it may have more fields than the declared type."""
 

@@ -29,7 +29,9 @@ class PayloadPins:
         leadership: Leadership,
         proposer: Proposer,
         commands: CommandLog,
+        history_keep_s: float,
     ) -> None:
+        self._history_keep_s = history_keep_s
         self._replica = replica
         self._cluster_clock = cluster_clock
         self._leadership = leadership
@@ -57,7 +59,9 @@ class PayloadPins:
         table = self._replica.state.payloads
         after = self._cursor if self._cursor < len(table.idle) else 0
         self._cursor = after + _PAYLOAD_SCAN_SLICE
-        expired = table.expired(self._cluster_clock.now(), after=after, count=_PAYLOAD_SCAN_SLICE)
+        # Until an upgrade is complete, the replicated retention period can be shorter than that of the history.
+        delay_s = max(0.0, self._history_keep_s - self._replica.state.limits.payloads.history_keep_s)
+        expired = table.expired(self._cluster_clock.now() - delay_s, after=after, count=_PAYLOAD_SCAN_SLICE)
         names = list(islice(unretained_payloads(self._replica.state, expired), DROPPED_PER_COMMAND_MAX))
         if names:
             self._proposer.submit(c.DropPayloads(names), size=HASH_BYTES * len(names))

@@ -35,6 +35,9 @@ class ValueProtection(Extension):
             raise NotImplementedError(UNSUPPORTED)
         return None
 
+    def versions_dropping(self, state: State, key: str, numbers: Collection[int]) -> None:
+        """Handle the versions of a workflow that are about to be deleted."""
+
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         """Store the key of a new execution. `origin` is the id of the key that a fork inherits from."""
         raise NotImplementedError(UNSUPPORTED)

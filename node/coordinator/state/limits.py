@@ -17,7 +17,7 @@ from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.resources.payloads import PayloadLimits
 from node.coordinator.state.resources.vault import VaultLimits
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.feature_levels import CLASSIFICATION_LEVEL, LEVEL_0_24
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):
@@ -164,4 +164,9 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
 
     def at_level(self, level: int) -> Limits:
         """Return the limits with the fields of higher feature levels reset, because older members would drop those."""
-        return self if level >= CLASSIFICATION_LEVEL else replace(self, data=DataLimits())
+        limits = self
+        if level < LEVEL_0_24:  # Older members would not extend the retention of the existing payloads.
+            limits = replace(
+                self, payloads=replace(self.payloads, history_keep_s=PayloadLimits().history_keep_s)
+            )
+        return limits if level >= CLASSIFICATION_LEVEL else replace(limits, data=DataLimits())

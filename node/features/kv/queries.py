@@ -51,6 +51,7 @@ class GetKv(Query[KvView], frozen=True, tag=1):
     """Returns one entry. Raises NotFound."""
 
     method = "engine.kv"
+    masks_credentials = True
     allowed_callers = "any node"
     is_near = True
     tenant: str
@@ -67,6 +68,7 @@ class ListKv(Query[Page[KvView]], frozen=True, tag=2):
     """Lists the entries whose key starts with `prefix`, sorted by key."""
 
     method = "engine.kv"
+    masks_credentials = True
     allowed_callers = "any node"
     is_near = True
     tenant: str

@@ -21,8 +21,8 @@ from node.features.secrets.store import (
     sanitize_message,
     too_large,
 )
+from node.values.secret_forms import PART_CHARS_MIN
 from node.worker.broker.secret_stores import CommandStore, fill_placeholders
-from node.worker.data_protection.redaction import PART_CHARS_MIN
 
 _POLL_S: Final = 0.05
 

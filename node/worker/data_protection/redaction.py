@@ -7,21 +7,16 @@ common encodings: JSON escapes, URL encoding, hexadecimal, and base64 at any off
 
 from __future__ import annotations
 
-import base64
 import heapq
-import json
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, AnyStr, Final
-from urllib.parse import quote, quote_plus
 
 from node.language import codec
-from node.language.steps import uris
 from node.language.values import Bytes
 from node.values.references import elements, text_element, text_of_element
+from node.values.secret_forms import PART_CHARS_MIN, iter_encoded_forms
 
-_FORM_CHARS_MIN: Final = 6
-"""The minimum length of a base64 form. A shorter one would match ordinary text."""
 _CUT_CHARS_MIN: Final = 5
 """The shortest prefix of a secret that is redacted at the end of a text, such as a truncated error."""
 _CUT_TEXT_CHARS_MIN: Final = 40
@@ -29,9 +24,6 @@ _CUT_TEXT_CHARS_MIN: Final = 40
 
 This applies to the fields of secrets, which are often ordinary words: `local` must not match the host `localhost`.
 """
-PART_CHARS_MIN: Final = 6
-"""The minimum length of a redacted value. Shorter ones, such as ports, also occur in ordinary results."""
-_LINE_CHARS_MIN: Final = 16
 _ENCODED_TOKENS_MAX: Final = 32
 """The number of an attempt's most recent tokens whose encoded forms are redacted too."""
 _SIGNATURE_CHARS_MIN: Final = 80
@@ -169,43 +161,3 @@ def iter_secret_parts(name: str, value: Any) -> Iterator[tuple[str, str]]:
             yield from iter_secret_parts(f"{name}.{key}", item)
     elif value is not None and len(text := str(value)) >= PART_CHARS_MIN:
         yield name, text
-
-
-def iter_encoded_forms(secret: str) -> Iterator[str]:
-    """Yield the secret and its common encodings."""
-    yield secret
-    data = secret.encode("utf-8", "surrogatepass")
-    # as Python prints it inside an object
-    for printed in (
-        repr(secret)[1:-1],
-        ascii(secret)[1:-1],
-        repr(data)[2:-1],
-    ):
-        yield printed
-        if "'" in secret and '"' not in secret:  # as part of a string that has both kinds of quote
-            yield printed.replace("'", "\\'")
-    if "\n" in secret:  # Output is sent line by line. PEM boundary lines reveal nothing.
-        lines = map(str.strip, secret.split("\n"))
-        yield from (line for line in lines if len(line) >= _LINE_CHARS_MIN and not line.startswith("-----"))
-    for ascii_only in (True, False):
-        escaped = json.dumps(secret, ensure_ascii=ascii_only)[1:-1]
-        yield escaped
-        yield escaped.replace("/", "\\/")
-    in_urls = (
-        uris.encode_path_segment(secret),
-        uris.encode_query_component(secret),
-        uris.encode_invalid_chars(secret),
-    )
-    for quoted in (quote(data), quote(data, safe=""), quote_plus(data), *in_urls):
-        yield quoted
-        yield re.sub(r"%[0-9A-F]{2}", lambda found: found[0].lower(), quoted)
-    yield data.hex()
-    yield data.hex().upper()
-    for before in range(3):
-        # Preceding bytes shift the encoding, and the first and last characters depend on the adjacent bytes.
-        length = before + len(data)
-        digits = base64.b64encode(bytes(before) + data).decode().rstrip("=")
-        inner = digits[(0, 2, 3)[before] : length * 8 // 6]
-        if len(inner) >= _FORM_CHARS_MIN:
-            yield inner
-            yield inner.replace("+", "-").replace("/", "_")

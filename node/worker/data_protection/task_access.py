@@ -9,19 +9,22 @@ step waits.
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
+from node.feature_levels import LEVEL_0_24
 from node.language import codec
-from node.language.messages import SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
+from node.language.messages import SegmentResult, StepError, StepPolicy, Task
 from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
 from node.language.steps import uris
+from node.values.credentials import NO_CREDENTIALS, Credentials, may_have_credentials
 from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
+from node.values.references import REFERENCE_MARKER
 from node.values.signed_links import LinkSigner
 from node.worker.data_protection.redaction import Redactor, TokenRedactor, iter_secret_parts
 from node.worker.data_protection.result_encryption import encrypt_error, encrypt_result
@@ -37,9 +40,11 @@ class TaskAccess:
     """Decrypts the inputs of one task, and redacts and encrypts its outputs. Thread-safe."""
 
     __slots__ = (
+        "_credentials",
         "_encryptor",
         "_hidden",
         "_keys_needed",
+        "_level",
         "_redactor",
         "_tokens",
         "links",
@@ -64,6 +69,7 @@ class TaskAccess:
         self.tenant = tenant
         self.links = links
         self._encryptor = encryptor
+        self._credentials, self._level = NO_CREDENTIALS, 0
         self._hidden = (
             tuple([part for each in secrets.items() for part in iter_secret_parts(*each)]) if secrets else ()
         )
@@ -120,12 +126,32 @@ class TaskAccess:
             resume=decrypt(task.resume),
         )
 
+    def find_credentials(self, task: Task) -> None:
+        """Record the credentials in a decrypted task, to mark them in its values and mask them in its messages."""
+        assert self is not NO_ACCESS, "a task that may read credentials has its own"
+        if values := [value for value in _values_of(task) if value and may_have_credentials(value)]:
+            self._credentials, self._level = Credentials(values), task.level
+
     def protect_result(
         self, result: SegmentResult, policy: StepPolicy | None, restart: int | None = None
     ) -> SegmentResult:
         """Redact and encrypt a result before it leaves the runner. `restart` is the task's `restart` step."""
         if self._redactor is not None:
             result = _redacted(result, self._redactor)
+        if self._credentials:
+            result = _with_values(result, self._credentials.marked)
+            # A suspended function keeps its variables, but its next task has only the new events.
+            if (
+                self._level >= LEVEL_0_24
+                and (spawn := result.spawn)
+                and spawn.turn is not None
+                and spawn.carry
+            ):
+                result = replace(
+                    result, spawn=replace(spawn, carry=self._credentials.appended_to(spawn.carry))
+                )
+        if result.error is not None:
+            result = replace(result, error=self._without_credentials(result.error))
         if self.transform is not None:
             return self.transform.encrypt_result(result, policy, self.tenant)
         return (
@@ -134,6 +160,10 @@ class TaskAccess:
             else encrypt_result(result, self._encryptor, policy, self._keys_needed, restart)
         )
 
+    def _without_credentials(self, error: StepError) -> StepError:
+        masked = self._credentials.masked_text
+        return replace(error, message=masked(str(error.message)), item=masked(str(error.item)))
+
     def _task_encryptor(self) -> Encryptor | None:
         return self._encryptor if self.transform is None else self.transform.encryptor() or self._encryptor
 
@@ -141,6 +171,7 @@ class TaskAccess:
         """Redact and encrypt an error that did not come from a step."""
         if self._redactor is not None:
             error = _redacted_error(error, self._redactor)
+        error = self._without_credentials(error)
         encryptor = self._task_encryptor()
         return error if encryptor is None else encrypt_error(error, encryptor, policy)
 
@@ -148,6 +179,7 @@ class TaskAccess:
         """Redact and encrypt the details of a heartbeat."""
         if self._redactor is not None:
             value = self._redactor.value(value)
+        value = self._credentials.marked(value)
         encryptor = self._task_encryptor()
         return value if encryptor is None else encryptor.encrypt(value)
 
@@ -158,8 +190,8 @@ class TaskAccess:
         return value if self._encryptor is None else self._encryptor.decrypt(value)
 
     def redacted(self, text: str) -> str:
-        """Return the text with its secrets redacted."""
-        return text if self._redactor is None else self._redactor.text(text)
+        """Return the text with its secrets redacted and its credentials masked."""
+        return self._credentials.masked_text(text if self._redactor is None else self._redactor.text(text))
 
     def url_for_trace(self, url: str) -> str:
         """Return the URL with its secrets redacted, for use in a trace.
@@ -179,6 +211,8 @@ class TaskAccess:
         """Protect a log line and its fields before they leave the runner. `text` must be redacted already."""
         if self._redactor is not None:
             fields = self._redactor.fields(fields)
+        if fields:
+            fields = self._credentials.masked_fields(fields)
         encryptor = self._task_encryptor()
         if encryptor is None:
             return text, fields
@@ -203,12 +237,12 @@ class TaskAccess:
 
     @property
     def has_secrets(self) -> bool:
-        """Whether the task has any secrets to redact."""
-        return self._redactor is not None
+        """Whether the task has any secrets or credentials."""
+        return self._redactor is not None or bool(self._credentials)
 
     def redacted_value(self, value: bytes) -> bytes:
-        """Return the encoded value with its secrets redacted."""
-        return value if self._redactor is None else self._redactor.value(value)
+        """Return the encoded value with its secrets redacted and its credentials masked."""
+        return self._credentials.masked(value if self._redactor is None else self._redactor.value(value))
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:
         """Return which values have a data class that is not in `classes`."""
@@ -216,6 +250,18 @@ class TaskAccess:
 
 
 NO_ACCESS: Final = TaskAccess(None, None)
+
+
+def may_read_credentials(task: Task) -> bool:
+    """Return whether an unencrypted task, or a payload that it refers to, may have a credential."""
+    for value in _values_of(task):
+        if value and len(value) > 8 and (may_have_credentials(value) or REFERENCE_MARKER in value):
+            return True
+    return False
+
+
+def _values_of(task: Task) -> tuple[bytes | None, ...]:
+    return (*task.inputs.values(), task.context, task.state, task.item, task.resume)
 
 
 # ---- Redaction ---------------------------------------------------------------------------------------------
@@ -226,34 +272,38 @@ def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
 
     A pure step can request a secret too, and a later step of the same task may loop or wait.
     """
+    wait, spawn = result.wait, result.spawn
+    if wait is not None:
+        ask = wait.ask and replace(wait.ask, deputies=tuple(map(redactor.text, wait.ask.deputies)))
+        wait = replace(wait, name=wait.name and redactor.text(wait.name), ask=ask)
+    if spawn is not None:
+        spawn = replace(spawn, keys=masked_item_keys(spawn.keys, lambda _, key: redactor.text(key)))
+    error = None if result.error is None else _redacted_error(result.error, redactor)
+    return _with_values(replace(result, error=error, wait=wait, spawn=spawn), redactor.value)
+
+
+def _with_values(result: SegmentResult, change: Callable[[bytes], bytes]) -> SegmentResult:
+    """Return a result with `change` applied to each of its encoded values."""
+    wait, spawn = result.wait, result.spawn
+    if wait is not None:
+        ask = wait.ask and replace(
+            wait.ask,
+            title=wait.ask.title and change(wait.ask.title),
+            values=list(map(change, wait.ask.values)),
+        )
+        wait = replace(wait, data=wait.data and change(wait.data), ask=ask)
+    if spawn is not None:
+        spawn = replace(
+            spawn, items=list(map(change, spawn.items)), carry=spawn.carry and change(spawn.carry)
+        )
     return replace(
         result,
-        outputs={step: redactor.value(value) for step, value in result.outputs.items()},
-        state=None if result.state is None else redactor.value(result.state),
-        error=None if result.error is None else _redacted_error(result.error, redactor),
-        error_response=result.error_response and redactor.value(result.error_response),
-        wait=None if result.wait is None else _redacted_wait(result.wait, redactor),
-        spawn=None if result.spawn is None else _redacted_spawn(result.spawn, redactor),
+        outputs={step: change(value) for step, value in result.outputs.items()},
+        state=None if result.state is None else change(result.state),
+        error_response=result.error_response and change(result.error_response),
+        wait=wait,
+        spawn=spawn,
     )
-
-
-def _redacted_wait(wait: Wait, redactor: Redactor) -> Wait:
-    approval = wait.ask
-    if approval is not None:
-        approval = replace(
-            approval,
-            title=approval.title and redactor.value(approval.title),
-            values=[redactor.value(value) for value in approval.values],
-            deputies=tuple(map(redactor.text, approval.deputies)),
-        )
-    name, data = wait.name and redactor.text(wait.name), wait.data and redactor.value(wait.data)
-    return replace(wait, name=name, data=data, ask=approval)
-
-
-def _redacted_spawn(spawn: Spawn, redactor: Redactor) -> Spawn:
-    items = [redactor.value(item) for item in spawn.items]
-    keys = masked_item_keys(spawn.keys, lambda _, key: redactor.text(key))
-    return replace(spawn, items=items, carry=spawn.carry and redactor.value(spawn.carry), keys=keys)
 
 
 def _redacted_error(error: StepError, redactor: Redactor) -> StepError:

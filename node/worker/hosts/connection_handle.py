@@ -7,10 +7,11 @@ from functools import cached_property
 from typing import Final
 
 from node.authorization.hosts import HostInvalid, normalize_host
+from node.values.secret_forms import iter_encoded_forms
 from node.worker.broker.access_broker import AccessSession
 from node.worker.connections.authorizer import EgressAuthorizer, format_endpoint_cached
 from node.worker.connections.virtual_addresses import LOCALHOST, LOOPBACK
-from node.worker.data_protection.redaction import Redactor, iter_encoded_forms, iter_secret_parts
+from node.worker.data_protection.redaction import Redactor, iter_secret_parts
 from node.worker.hosts.interfaces import ConnectionProvider, DecryptedConnection, HostFailed
 
 reached_max: Final = 256

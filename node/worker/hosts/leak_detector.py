@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
-from node.worker.data_protection.redaction import iter_encoded_forms
+from node.values.secret_forms import iter_encoded_forms
 from thaiyyal.contract.serialization import pack
 
 SecretParts = tuple[tuple[str, str], ...]

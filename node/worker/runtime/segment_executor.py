@@ -179,7 +179,10 @@ class SegmentExecutor:
         """Return the task with its offloaded values loaded and all values decrypted."""
         if self._payloads is not None:
             task = self._payloads.resolve_references(task)
-        return access.decrypt_task(task)
+        task = access.decrypt_task(task)
+        if access is not NO_ACCESS:
+            access.find_credentials(task)
+        return task
 
     def _prepare_result(
         self, result: SegmentResult, loaded: LoadedPlan, task: Task, access: TaskAccess
@@ -188,7 +191,7 @@ class SegmentExecutor:
         if result.spawn is not None:
             result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
         try:
-            if access.has_secrets or access.is_encrypted:
+            if access.has_secrets or access.is_encrypted or result.error is not None:
                 segment = loaded.plan.segments[task.segment]
                 last = loaded.plan.steps[segment.steps[-1]]
                 restart = last.index if is_built_in(last.step, RESTART, loaded.plan.level) else None

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import example, given, settings
 
 from node.identity.master_keys import new_key_text
-from node.worker.data_protection.redaction import iter_encoded_forms
+from node.values.secret_forms import iter_encoded_forms
 from tests.property.language.test_value_round_trip import json_values, nested
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess

@@ -95,8 +95,12 @@ def test_executions_finish_on_their_own_code_after_deployments_pruning_and_a_res
         for number in range(2, 6):
             write({"shop.py": notifier("order", str(number))})
             ok(node.cli("deploy", "shop.py", "--prune"))
+            if number == 2:  # An ended execution needs its code for a retry or a fork.
+                assert result(node, "order") == 2
+                with node.client() as client:
+                    eventually(lambda: client.packages.get(client.packages.list()[0].pin).in_history)
         with node.client() as client:
-            assert [each.version[0] for each in client.packages.list()] == ["5", "4", "1"]
+            assert [each.version[0] for each in client.packages.list()] == ["5", "4", "2", "1"]
     shutil.rmtree(tmp_path / "data/packages")
     with embedded_node(tmp_path / "data") as node:
         assert result(node, "order") == 5

@@ -114,7 +114,13 @@ KNOBS: Final[Mapping[str, str]] = {
     "autopilot.replace_after_s": "--replace-after",
     "state.dead_letters.keep_s": "--limit",
     "state.dead_letters.count_max": "--limit",
-    **{f"coordinator.{name}": "--limit" for name in FLOW_LIMITS if not name.startswith("dead_letters_")},
+    "state.payloads.bytes_max": "--limit",
+    "state.payloads.count_max": "--limit",
+    **{
+        f"coordinator.{name}": "--limit"
+        for name in FLOW_LIMITS
+        if not name.startswith(("dead_letters_", "payloads_"))
+    },
 }
 """Maps `table.setting` to the option of `start` that sets it. Other settings have no option."""
 
@@ -164,7 +170,8 @@ def rows(table: str) -> Iterator[tuple[str, str, str]]:
 
     Nested settings have dotted names, such as `links.raft.frame_bytes_max`.
     """
-    yield from _rows_of(CLASSES[table](data_dir=Path()) if table == "node" else CLASSES[table](), "")
+    defaults = CLASSES[table](data_dir=Path()) if table == "node" else CLASSES[table]()
+    yield from _rows_of(CoordinatorSettings().limits if table == "state" else defaults, "")
 
 
 def _rows_of(settings: Any, prefix: str) -> Iterator[tuple[str, str, str]]:

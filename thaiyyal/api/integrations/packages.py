@@ -60,6 +60,7 @@ class Package:
     needed_total: int | None = None
     lock: str | None = None
     workflows: Sequence[str] = ()
+    in_history: bool | None = None
 
     @property
     def lacking(self) -> dict[str, str]:

@@ -42,6 +42,7 @@ from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.control import DETACHED
 from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
+from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
 from node.values.policy_keys import KEYS_NEEDED, compute_keys_or_shared, compute_routing_key
 from node.values.references import fields_of, text_of_element
@@ -434,7 +435,7 @@ def _child_request(
     if type(keys) is not dict or not all(type(key) is str for key in keys.values()):
         raise ValueError("keys must be texts")
     context = codec.encode(inputs) if inputs else None
-    if is_opaque(data):
+    if is_opaque(data) or (inputs and level >= LEVEL_0_24 and may_have_credentials(data)):  # with their marks
         context = dict(fields_of(data) or ()).get(_INPUTS, context)
     return workflow_id, version, context, on_cancel, keys, request.get("marks")
 

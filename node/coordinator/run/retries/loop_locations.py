@@ -10,8 +10,9 @@ from node.coordinator.run.encoded_values import item_text
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Scope
 from node.coordinator.state.executions.program import Program
-from node.feature_levels import EXTENDED_FIELDS_LEVEL
+from node.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_24
 from node.language.messages import StepError
+from node.values.credentials import mask_credentials
 
 _ITEM_CHARS_MAX: Final = 1000
 """The maximum length of the loop item in a reported error. An encrypted excerpt takes about 400 characters."""
@@ -24,9 +25,11 @@ def with_loop_location(
     if scope.body == 0 or error.path or t.state.level < EXTENDED_FIELDS_LEVEL:
         return error
     item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
+    if not item and scope.item is not None:
+        item = item_text(mask_credentials(scope.item) if t.state.level >= LEVEL_0_24 else scope.item)
     return replace(
         error,
-        item=item or item_text(scope.item),
+        item=item,
         path=scope.path,
         place=format_loop_location(program, scope.body, scope.path, step),
     )

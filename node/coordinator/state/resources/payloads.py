@@ -51,7 +51,8 @@ class PayloadLimits(Struct, array_like=True, frozen=True, kw_only=True):
     size_max: int = 64 * 1024**2 + 1024
     """Maximum size of one payload: the codec's limit plus space for a header. Larger payloads are rejected."""
     history_keep_s: float = 7 * 86_400.0
-    """Time for which a payload is retained after the last execution that references it ends."""
+    """Time for which a payload is retained after the last execution that references it ends. It follows the leader's
+    `history_keep_s`."""
 
 
 class PayloadRow(Struct, array_like=True):
@@ -233,6 +234,13 @@ class PayloadTable:
             self.rows.changed[name] = None
             if not row.references:
                 self.idle[name] = None
+
+    def extend_retention(self, by_s: float) -> None:
+        """Retain every stored payload longer. The table does not know which of them the history refers to."""
+        for name, row in self.rows.items():
+            if row.stored:
+                row.keep_until += by_s
+                self.rows.changed[name] = None
 
     # ---- reading ----------------------------------------------------------------------------------------------
 

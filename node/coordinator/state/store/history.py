@@ -634,6 +634,11 @@ class HistoryReader:
         row = self._connection.execute("SELECT control FROM plans WHERE hash = ?", (plan,)).fetchone()
         return row[0] if row else None
 
+    def controls_with(self, text: str) -> list[bytes]:
+        """Return the encoded control plans of the stored executions that contain this text."""
+        rows = self._connection.execute("SELECT control FROM plans WHERE instr(control, ?)", (text.encode(),))
+        return [control for (control,) in rows]
+
     def search(self, filters: HistoryFilter, *, below: int, limit: int) -> tuple[list[tuple[Any, ...]], int]:
         """Return (summaries, scan limit) for matching executions with numbers less than `below`, highest first.
 

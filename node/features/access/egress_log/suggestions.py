@@ -13,8 +13,9 @@ from node.authorization.evaluator import INLINE_WORKFLOW, AuthorizationDecision
 from node.authorization.messages import format_policy_names
 from node.authorization.step_evaluator import StepAction, StepPrincipal
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.values.secret_forms import iter_encoded_forms
 from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX
-from node.worker.data_protection.redaction import iter_encoded_forms, iter_secret_parts
+from node.worker.data_protection.redaction import iter_secret_parts
 
 NO_PORT: Final = ":*"
 """The suffix of a host that was only resolved, so that its port is unknown."""

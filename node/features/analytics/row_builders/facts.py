@@ -24,6 +24,7 @@ from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.facts import FactDefinition, fact_bytes_max, facts_in
 from node.language.values import Bytes, Value
 from node.values.classified_format import CLASSIFIED_VALUE_MARKER
+from node.values.credentials import mask_credentials
 from node.values.encrypted_format import (
     ENCRYPTED_MARKER,
     ENCRYPTED_TEXT_MARKER_BYTES,
@@ -123,6 +124,7 @@ class _FactReader:
         if context is None or (needed is not None and not needed):
             return {}
         try:
+            context = mask_credentials(context)
             is_plain = not is_opaque(context) and ENCRYPTED_TEXT_MARKER_BYTES not in context
             if is_plain and (needed is None or len(context) <= _DECODED_WHOLE_BYTES_MAX):
                 whole = codec.decode(context)
@@ -185,7 +187,7 @@ def _decode_value(x: Execution, encoded: bytes | None) -> Value:
                 each.size <= VALUE_INLINE_MAX + _ENCRYPTION_OVERHEAD_BYTES_MAX for each in references
             )
             return _NoValue.ENCRYPTED if x.key_rows and was_inline else _NoValue.UNREADABLE
-        return codec.decode(encoded)
+        return codec.decode(mask_credentials(encoded))
     except _UNREADABLE:
         return _NoValue.UNREADABLE
 

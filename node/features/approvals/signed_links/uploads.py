@@ -10,7 +10,6 @@ import asyncio
 import hmac
 import re
 from collections.abc import AsyncIterator, Hashable, Mapping
-from pathlib import Path
 from typing import Final
 
 from aiohttp import BodyPartReader, web
@@ -24,12 +23,12 @@ from node.api.shared.payload_transfers import (
     UPLOAD_S_MAX,
     PayloadTransferLimits,
     encrypt_file,
-    spool_files,
+    encrypted_spool_files,
     write_with_head,
 )
 from node.caller import acting_as
 from node.cluster.payloads.queries import GetValueClassification
-from node.cluster.payloads.sources import FileSource
+from node.cluster.payloads.spool_file import SpoolFile
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.errors import NotFound
 from node.features.approvals.signed_links.form import ApprovalFormData, FormControl, UploadedFormFile
@@ -151,7 +150,7 @@ class _MultipartReader:
     async def _file(self, field: str, part: BodyPartReader) -> None:
         node = self._call.node
         name, kind = _file_name_and_type(part.filename or "", part.headers)
-        with spool_files(node.payloads.spool, 2) as (body, value):
+        with encrypted_spool_files(node.payloads.spool, 3) as (body, value, encrypted):
             size = await self._write_to_disk(part, body)
             if not size and not name:  # no file was chosen
                 return
@@ -170,9 +169,9 @@ class _MultipartReader:
                 await asyncio.to_thread(write_with_head, head, body, value)
                 body.unlink()
                 if encryptor is not None:
-                    await asyncio.to_thread(encrypt_file, value, encryptor)
+                    await asyncio.to_thread(encrypt_file, value, encrypted, encryptor)
             reference = await node.payloads.keep(
-                FileSource(value), tenant=callers_tenant(), keep_s=UPLOAD_TTL_S
+                value if encryptor is None else encrypted, tenant=callers_tenant(), keep_s=UPLOAD_TTL_S
             )
         proof = _proof(self._call, (reference.encoded() + name.encode()).hex())
         self._form_data.files[field] = UploadedFormFile(reference, name, proof)
@@ -189,7 +188,7 @@ class _MultipartReader:
                 return entry.encryptor(await opening.class_key(tenant))
         return await opening.encryptor_for_new()
 
-    async def _write_to_disk(self, part: BodyPartReader, path: Path) -> int:
+    async def _write_to_disk(self, part: BodyPartReader, path: SpoolFile) -> int:
         """Write a part to a file, up to the size limit of a payload, and return the part's full size."""
         size = 0
         with path.open("wb") as file:

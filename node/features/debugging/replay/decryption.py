@@ -11,6 +11,7 @@ from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.recordings.jobs import RecordingReader
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Task
+from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
 from node.values.references import REFERENCE_MARKER
 
@@ -39,7 +40,10 @@ class RecordingDecryptor:
             self._is_plain
             or not value
             or not (
-                REFERENCE_MARKER in value or ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value
+                REFERENCE_MARKER in value
+                or ENCRYPTED_MARKER in value
+                or ENCRYPTED_TEXT_MARKER_BYTES in value
+                or may_have_credentials(value)
             )
         ):
             return value

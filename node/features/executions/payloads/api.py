@@ -11,7 +11,6 @@ import codecs
 import json
 import re
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Annotated, Final, Literal
 from urllib.parse import quote
 
@@ -28,7 +27,7 @@ from node.api.shared.approvals import PATH_QUERY, fetch_approval
 from node.api.shared.payload_transfers import (
     PayloadTransferLimits,
     encrypt_file,
-    spool_files,
+    encrypted_spool_files,
     write_with_head,
 )
 from node.api.signatures import Response
@@ -36,16 +35,23 @@ from node.api.tenant_follower import Pursuit
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.payloads.service import PayloadService
-from node.cluster.payloads.sources import FileSource
+from node.cluster.payloads.spool_file import SpoolFile
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.coordinator.interface.resources import PayloadView
-from node.errors import NotFound, Problem, WrongPartition
+from node.errors import Forbidden, NotFound, Problem, WrongPartition
 from node.features.executions.payloads.convert import convert
 from node.json_fields import Doc, Schema, Timestamp
 from node.language import codec
 from node.values.classified_format import may_contain_classified
+from node.values.credentials import CREDENTIAL_MASK, ENCODED_MASK, may_name_credentials
 from node.values.encrypted_format import from_store
-from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, PayloadReference, placeholder_of_type
+from node.values.references import (
+    CHUNK_BYTES,
+    PAYLOAD_BYTES_MAX,
+    PayloadReference,
+    placeholder_of_type,
+    text_header,
+)
 
 TAG: Final = "payloads"
 
@@ -113,7 +119,10 @@ async def put_payload(
             "Upgrade all nodes, or send JSON or text.",
         )
     transfers = call.server.singleton(PayloadTransferLimits)
-    with transfers.uploads.reserve(), spool_files(call.node.payloads.spool, 2) as (body, value):
+    with (
+        transfers.uploads.reserve(),
+        encrypted_spool_files(call.node.payloads.spool, 3) as (body, value, encrypted),
+    ):
         size = await receive_to_file(call, body, PAYLOAD_BYTES_MAX, _too_large())
         async with transfers.converting:
             if is_file:
@@ -126,22 +135,29 @@ async def put_payload(
             else:
                 await convert("to-older-value" if is_older else "to-value", body, value)
             body.unlink()
-        reference, view = await _store(call, value, keep_s)
+        reference, view = await _store(call, value, encrypted, keep_s)
     stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)
     return Response(stored, headers=b"Location: /v1/payloads/%b\r\n" % stored.payload.encode())
 
 
-async def _store(call: Call, value: Path, keep_s: float) -> tuple[PayloadReference, PayloadView]:
+async def _store(
+    call: Call, value: SpoolFile, encrypted: SpoolFile, keep_s: float
+) -> tuple[PayloadReference, PayloadView]:
     """Encrypt and store a file. The body cannot be read again, so this follows a tenant that has moved meanwhile."""
     tenant, is_encrypted = callers_tenant(), False
 
     async def store(server: ApiServer) -> tuple[PayloadReference, PayloadView]:
         nonlocal is_encrypted
-        if not is_encrypted and (encryptor := await server.node.opening.encryptor_for_new()) is not None:
+        if (
+            not is_encrypted
+            and (encryptor := await server.node.opening.encryptor_for_upload(tenant)) is not None
+        ):
             async with call.server.singleton(PayloadTransferLimits).converting:
-                await asyncio.to_thread(encrypt_file, value, encryptor)
+                await asyncio.to_thread(encrypt_file, value, encrypted, encryptor)
             is_encrypted = True
-        reference = await server.node.payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
+        reference = await server.node.payloads.keep(
+            encrypted if is_encrypted else value, tenant=tenant, keep_s=keep_s
+        )
         return reference, (await server.node.payloads.look(reference.hash, tenant)).view
 
     try:
@@ -213,6 +229,8 @@ async def _download(call: Call, format: DownloadFormat) -> AnyReply:
     chunks = _decrypted_chunks(
         call, payloads.read(bytes.fromhex(name), tenant), is_whole=format in ("text", "bytes")
     )
+    if is_text:
+        chunks = _masked_text(call, chunks, is_whole=format == "text")
     if form == "bytes" and format == "plain":  # A masked file is a string.
         begin = await anext(chunks, b"\xc0")
         chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
@@ -253,23 +271,43 @@ async def _decrypted_chunks(
         yield value[at : at + CHUNK_BYTES]
 
 
+async def _masked_text(call: Call, chunks: AsyncIterator[bytes], *, is_whole: bool) -> AsyncIterator[bytes]:
+    """Yield the chunks of an encoded string, or the mask if it is a single chunk that contains a credential."""
+    first = await anext(chunks, b"")
+    if len(first) < CHUNK_BYTES:
+        [visible] = await call.node.opening.mask_credentials([first], callers_tenant())
+        if is_whole and visible == ENCODED_MASK != first:
+            raise Forbidden(f"this request needs a value that is masked for you: {CREDENTIAL_MASK}")
+        first = visible
+    async for chunk in _prepend(first, chunks):
+        yield chunk
+
+
 async def _json_of(
     call: Call, payloads: PayloadService, chunks: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     transfers = call.server.singleton(PayloadTransferLimits)
-    with transfers.downloads.reserve(), spool_files(payloads.spool, 2) as (value, document):
+    with (
+        transfers.downloads.reserve(),
+        encrypted_spool_files(payloads.spool, 3) as (value, visible, document),
+    ):
         async with transfers.converting:
-            is_classified, last = False, b""
+            may_be_masked, last = False, b""
             with value.open("wb") as file:
                 async for chunk in chunks:
-                    is_classified, last = is_classified or may_contain_classified(last + chunk), chunk[-64:]
+                    piece, last = last + chunk, chunk[-64:]
+                    may_be_masked = (
+                        may_be_masked or may_contain_classified(piece) or may_name_credentials(piece)
+                    )
                     await asyncio.to_thread(file.write, chunk)
             # Parts are encrypted separately, as for loop items with their own data subjects.
-            if is_classified:
-                [decrypted] = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
-                await asyncio.to_thread(value.write_bytes, decrypted)
-            await convert("to-json", value, document)
+            if may_be_masked:
+                decrypted = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
+                [masked] = await call.node.opening.mask_credentials(decrypted, callers_tenant())
+                await asyncio.to_thread(visible.write_bytes, masked)
+            await convert("to-json", visible if may_be_masked else value, document)
         value.unlink()
+        visible.unlink()
         with document.open("rb") as file:
             while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES // 4):
                 yield chunk
@@ -293,7 +331,7 @@ async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[byte
     )
 
 
-async def _convert_text(body: Path, value: Path, size: int) -> None:
+async def _convert_text(body: SpoolFile, value: SpoolFile, size: int) -> None:
     """Encode a text file as a value, in a thread. Raises `ApiError` if it is not UTF-8."""
     try:
         await asyncio.to_thread(_encode_text_file, body, value, size)
@@ -302,14 +340,11 @@ async def _convert_text(body: Path, value: Path, size: int) -> None:
         raise ApiError("invalid_value", message, problems=[Problem(path="", message=message)]) from None
 
 
-def _encode_text_file(body: Path, value: Path, size: int) -> None:
+def _encode_text_file(body: SpoolFile, value: SpoolFile, size: int) -> None:
     """Write the text in `body` to `value` as an encoded string. Raises `UnicodeDecodeError`."""
     decoder = codecs.getincrementaldecoder("utf-8")()
     with body.open("rb") as source, value.open("wb") as target:
-        if size < 32:
-            target.write(bytes((0xA0 | size,)))
-        else:
-            target.write(b"\xdb" + size.to_bytes(4, "big"))
+        target.write(text_header(size))
         while chunk := source.read(CHUNK_BYTES):
             decoder.decode(chunk)
             target.write(chunk)

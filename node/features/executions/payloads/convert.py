@@ -1,4 +1,7 @@
-"""Converts JSON files to encoded values and back: `python -m node.features.executions.payloads.convert MODE IN OUT`.
+"""Converts JSON files to encoded values and back.
+
+The command is `python -m node.features.executions.payloads.convert MODE IN OUT KEYS`, where `KEYS` is the descriptor of
+a pipe with the keys of the two files.
 
 Large documents are converted in a separate process, because a parser needs several times their size in memory, and
 exiting returns that memory to the system. The exit status is 0, or 2 with a one-line error on stderr.
@@ -7,11 +10,13 @@ exiting returns that memory to the system. The exit status is 0, or 2 with a one
 from __future__ import annotations
 
 import asyncio
+import os
 import resource
 import sys
 from pathlib import Path
 from typing import Final, Literal
 
+from node.cluster.payloads.spool_file import KEY_BYTES, SpoolFile
 from node.errors import RequestInvalid, ThaiyyalError
 from node.helper_process import (
     module_command,
@@ -48,36 +53,43 @@ def to_json(value: bytes) -> bytes:
     return value_json(value)
 
 
-async def convert(mode: ConversionMode, source: Path, target: Path) -> None:
+async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> None:
     """Convert the file `source` and write the result to `target`. Raises `RequestInvalid` or `ThaiyyalError`."""
     if await asyncio.to_thread(_convert_small, mode, source, target):
         return
+    keys, writer = os.pipe()
     try:
-        status, error_output = await run_to_exit(module_command(__name__, mode, source, target), TIME_S_MAX)
+        with open(writer, "wb") as pipe:  # noqa: ASYNC230 - the keys fit in the pipe's buffer
+            pipe.write(source.key + target.key)
+        command = module_command(__name__, mode, source.path, target.path, str(keys))
+        status, error_output = await run_to_exit(command, TIME_S_MAX, descriptors=[keys])
     except TimeoutError:
         raise ThaiyyalError(f"a document could not be converted within {TIME_S_MAX:g} s") from None
+    finally:
+        os.close(keys)
     if status == 2:
         raise RequestInvalid(error_output, code="not_json", status=400)
     if status:
         raise ThaiyyalError(f"a document could not be converted: exit status {status}")
 
 
-def _convert_small(mode: ConversionMode, source: Path, target: Path) -> bool:
+def _convert_small(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> bool:
     """Convert the file in this process if it is small, and return whether it was converted."""
-    if source.stat().st_size > IN_PROCESS_BYTES_MAX:
+    if source.size() > IN_PROCESS_BYTES_MAX:
         return False
     _convert(mode, source, target)
     return True
 
 
-def _convert(mode: str, source: Path, target: Path) -> None:
+def _convert(mode: str, source: SpoolFile, target: SpoolFile) -> None:
     data = source.read_bytes()
     target.write_bytes(to_json(data) if mode == "to-json" else to_value(data, older=mode == "to-older-value"))
 
 
 def main() -> None:
     """Run the conversion that the command line specifies, with a memory limit."""
-    mode, source, target = sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3])
+    mode, keys = sys.argv[1], int(sys.argv[4])
+    source, target = [SpoolFile(Path(path), os.read(keys, KEY_BYTES)) for path in sys.argv[2:4]]
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     try:
         _convert(mode, source, target)

@@ -146,6 +146,12 @@ class StepLogService(BackgroundService):
         self._opened_at = wall()
         self._notified: set[str] = set()  # executions with a notice about dropped lines in the outbox
         self.settings = settings or StepLogSettings()
+        if (
+            settings is None
+            and coordinator is not None
+            and coordinator.settings.history_keep_s > self.settings.keep_s
+        ):
+            self.settings = StepLogSettings(keep_s=coordinator.settings.history_keep_s)
         self._store = StepLogStore(data_dir / FILE_NAME, self.settings) if data_dir is not None else None
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="step-logs")
         self._outbox: list[StepLine] = []

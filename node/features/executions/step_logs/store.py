@@ -70,7 +70,7 @@ class StepLogSettings:
     bytes_max: int = 1024 * 1024 * 1024
     """Maximum size of all step logs on each voter's disk. The logs of the oldest executions are deleted first."""
     keep_s: float = 30 * 86_400.0
-    """Time for which step logs are retained, matching the default retention of the history."""
+    """Time for which step logs are retained, or `history_keep_s` if that is longer."""
     outbox_bytes_max: int = 8 * 1024 * 1024
     """Maximum size of log lines waiting to be sent to the leader, for example during an election. Further lines are
     dropped and counted."""

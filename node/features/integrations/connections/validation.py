@@ -19,7 +19,7 @@ from node.errors import Problem, RequestInvalid
 from node.features.integrations.connections import http_type
 from node.language.packages.descriptions import Schema
 from node.language.packages.schema_validation import validate_against_schema
-from node.worker.data_protection.redaction import PART_CHARS_MIN
+from node.values.secret_forms import PART_CHARS_MIN
 
 connection_bytes_max: Final = 256 * 1024
 """The size limit of a connection's non-secret fields. A cloud provider's CA bundle fits."""

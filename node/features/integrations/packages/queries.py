@@ -16,6 +16,7 @@ from node.cluster.package_cache import package_not_found
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.resources import StoredPackage
 from node.coordinator.interface.scheduling import NOT_REPORTED, UNPACKING
+from node.coordinator.interface.state import decode_control
 from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound
 from node.features.integrations.packages import state
@@ -47,10 +48,15 @@ class PackageDependents(Struct, frozen=True, array_like=True):
 
     first: list[tuple[str, str, str]]
     total: int
+    in_history: bool = False
 
     def plus(self, other: PackageDependents) -> PackageDependents:
         """Add the dependents in another partition."""
-        return PackageDependents([*self.first, *other.first][:_DEPENDENTS_MAX], self.total + other.total)
+        return PackageDependents(
+            [*self.first, *other.first][:_DEPENDENTS_MAX],
+            self.total + other.total,
+            self.in_history or other.in_history,
+        )
 
 
 class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, tag=3):
@@ -95,7 +101,11 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
         if is_admin:
             total += state.count_executions_with(leader.state, self.pin)
         first = islice(filter(is_visible, dependents_of(leader.state, self.pin)), min(total, _DEPENDENTS_MAX))
-        return PackageDependents([(each.tenant, each.kind, each.name) for each in first], total)
+        named = [(each.tenant, each.kind, each.name) for each in first]
+        controls = await leader.stores.read_history(lambda history: history.controls_with(self.pin))
+        return PackageDependents(
+            named, total, any(self.pin in decode_control(each).packages for each in controls)
+        )
 
 
 class AddPackageMutation(Mutation[None], frozen=True, tag=330):

@@ -77,6 +77,7 @@ class PackageDetails(Struct, frozen=True):
     wheels: list[PackageWheel]
     needed_by: list[PackageDependent]
     needed_total: Count
+    in_history: Annotated[bool, Doc("Whether an ended execution needs the package for a retry or a fork.")]
     lock: Annotated[str, Doc("A pylock.toml.")]
     unavailable_partitions: UnavailablePartitions = ()
 
@@ -90,6 +91,7 @@ class PackageDetails(Struct, frozen=True):
             wheels=[from_fields(PackageWheel, each) for each in row.wheels],
             needed_by=[PackageDependent(*each) for each in dependents.first],
             needed_total=dependents.total,
+            in_history=dependents.in_history,
             lock=lock_text(row.wheels),
         )
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.interface.extensions import ValueProtection
 from node.coordinator.interface.resources import (
     KINDS,
     PackageCatalog,
@@ -147,6 +148,7 @@ class DropVersionsWith(Command, frozen=True, tag=332):
             if self.pin in definition.plan.packages and each.version not in protected:
                 definition.references -= 1
                 dropped.add(each.version)
+        state.extensions.only(ValueProtection).versions_dropping(state, self.key, dropped)
         workflow.remove_versions(dropped)
         state.workflows[self.key] = workflow
 

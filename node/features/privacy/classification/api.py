@@ -77,7 +77,7 @@ class StoredClassification(Struct, frozen=True):
 
 @Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, problems=(400, 404, 503))
 async def get_classification(call: Call) -> StoredClassification:
-    """Get the stored data classification of a workflow."""
+    """Get the stored data classification of a workflow, with the classes that its versions inherit."""
     call.query()
     return _response(call, await call.call_leader(GetClassification(call.caller.tenant, _workflow(call))))
 
@@ -129,7 +129,7 @@ async def put_classification(call: Call) -> StoredClassification:
     before=_classification_before,
 )
 async def delete_classification(call: Call) -> None:
-    """Delete the stored data classification of a workflow. Encrypted data stays encrypted."""
+    """Delete the stored and inherited data classification of a workflow. Encrypted data stays encrypted."""
     await call.call_leader(DeleteClassificationMutation(call.caller.tenant, _workflow(call)))
 
 

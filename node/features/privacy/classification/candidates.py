@@ -23,8 +23,8 @@ from node.features.privacy.classification.data_flow import DataFlowAnalyzer
 from node.features.privacy.classification.recipes import ReencryptionRecipe, build_recipe
 from node.features.privacy.classification.records import inputs_of
 from node.features.privacy.classification.state import ReencryptExecution
-from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.key_rows import key_rows_of
+from node.features.privacy.protection.workflow_classification import added_classification
 from node.values.classified_format import ROW_BYTES, key_scopes_in, merge_classes
 from node.values.classified_inputs import classes_of_input
 from node.values.fields import Plain
@@ -133,7 +133,7 @@ class ReencryptionCandidateFinder:
     async def _live_candidates(self) -> list[str]:
         """Check that the workflow has a classification, and return the ids of live executions that lack it."""
         registered = self._analyzer.registered(self._workflow)
-        if (self._tenant, self._workflow) not in STORED_CLASSIFICATIONS.of(self._leader.state):
+        if added_classification(self._leader.state, self._tenant, self._workflow, None) is None:
             if registered is None:
                 raise NotFound(
                     f"workflow {self._workflow!r} is not registered and has no stored classification"

@@ -15,8 +15,11 @@ from node.coordinator.interface.resources import StoredVersion, StoredWorkflow
 from node.coordinator.interface.state import decode_control
 from node.errors import Conflict, RequestInvalid
 from node.feature_levels import CLASSIFICATION_LEVEL
-from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
-from node.features.privacy.protection.workflow_classification import declared_classification
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.workflow_classification import (
+    added_classification,
+    declared_classification,
+)
 from node.language.classification.declarations import EVERY_INPUT, built_in_of
 from node.language.classification.propagation import ClassifiedDataFlow, ClassPropagator
 from node.language.definition import DeclaredClassification, ValidationIssue
@@ -86,11 +89,10 @@ class DataFlowAnalyzer:
         # None while in progress, which stops recursion
         self._children: dict[object, SubWorkflowAnalysis | None] = {}
 
-    def stored_classification(self, workflow: str) -> WorkflowClassification:
-        """Return the stored classification of a workflow, or an empty one."""
+    def added_classification(self, workflow: str, plan: bytes) -> WorkflowClassification:
+        """Return the stored and inherited classification of the plan with this hash, or an empty one."""
         return (
-            STORED_CLASSIFICATIONS.of(self._leader.state).get((self._tenant, workflow))
-            or WorkflowClassification()
+            added_classification(self._leader.state, self._tenant, workflow, plan) or WorkflowClassification()
         )
 
     def shortest_retention_s(self, classes: DataClasses) -> float | None:
@@ -197,7 +199,9 @@ class DataFlowAnalyzer:
             self._children[key] = None
             plan = await self.plan(workflow, version.plan)
             analysis = await self.analyze(
-                plan, self.stored_classification(workflow), WorkflowClassification(inputs=dict(given))
+                plan,
+                self.added_classification(workflow, version.plan),
+                WorkflowClassification(inputs=dict(given)),
             )
             self._children[key] = SubWorkflowAnalysis(workflow, version.version, analysis)
         return self._children.get(key)

@@ -29,7 +29,8 @@ from node.features.privacy.classification.validation import (
     classification_warnings,
 )
 from node.features.privacy.classification.views import DataFlowViewBuilder
-from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.features.privacy.protection.data_classes import CLASSES
+from node.features.privacy.protection.workflow_classification import added_classification
 from node.language.messages import WorkflowClassification
 from node.language.plan import Plan
 from node.values.classified_format import DataClasses
@@ -48,7 +49,7 @@ class ClassificationView(Struct, frozen=True, array_like=True):
 
 
 class GetClassification(Query[ClassificationView], frozen=True, tag=1):
-    """Returns the stored classification of a workflow. Raises NotFound."""
+    """Returns the stored and inherited classification of a workflow. Raises NotFound."""
 
     method = "engine.marks"
     allowed_callers = "any node"
@@ -56,7 +57,7 @@ class GetClassification(Query[ClassificationView], frozen=True, tag=1):
     workflow: str
 
     async def execute(self, leader: Coordinator) -> ClassificationView:
-        marks = STORED_CLASSIFICATIONS.of(leader.state).get((self.tenant, self.workflow))
+        marks = added_classification(leader.state, self.tenant, self.workflow, None)
         if marks is None:
             raise NotFound(f"workflow {self.workflow!r} has no stored classification")
         analyzer = DataFlowAnalyzer(leader, self.tenant)
@@ -134,7 +135,7 @@ class GetDataFlow(Query[Plain], frozen=True, tag=2):
     async def execute(self, leader: Coordinator) -> Plain:
         found = leader.workflows.get(self.workflow, self.version)
         analyzer = DataFlowAnalyzer(leader, self.tenant)
-        stored = analyzer.stored_classification(self.workflow)
+        stored = analyzer.added_classification(self.workflow, bytes.fromhex(found.hash))
         analysis = await analyzer.analyze(
             await analyzer.plan(self.workflow, bytes.fromhex(found.hash)), stored
         )

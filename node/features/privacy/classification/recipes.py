@@ -75,7 +75,7 @@ async def build_recipe(
     own, current, stored = (
         await analyzer.plan(workflow, name),
         await analyzer.current_plan(workflow),
-        analyzer.stored_classification(workflow),
+        analyzer.added_classification(workflow, name),
     )
     written = await asyncio.to_thread(apply_classification, own, current or own, stored)
     plan = dataclasses.replace(own, definition=dataclasses.replace(own.definition, classification=written))

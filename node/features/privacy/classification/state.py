@@ -35,6 +35,7 @@ from node.coordinator.interface.tables import (
 )
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.features.privacy.protection.inherited_classes import stop_inheritance
 from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS
 from node.language.messages import WorkflowClassification
@@ -78,14 +79,18 @@ class PutClassification(Command, frozen=True, tag=210):
 
 
 class DeleteClassification(Command, frozen=True, tag=211):
-    """Deletes the stored classification of a workflow. Encrypted data stays encrypted."""
+    """Deletes the stored and inherited classification of a workflow. Encrypted data stays encrypted."""
 
     feature_level = CLASSIFICATION_LEVEL
     tenant: str
     workflow: str
 
     def apply(self, context: ApplyContext) -> None:
-        if STORED_CLASSIFICATIONS.of(context.state).drop((self.tenant, self.workflow)) is None:
+        was_inherited = stop_inheritance(context.state, self.tenant, self.workflow)
+        if (
+            STORED_CLASSIFICATIONS.of(context.state).drop((self.tenant, self.workflow)) is None
+            and not was_inherited
+        ):
             raise Refusal("not_found", f"workflow {self.workflow!r} has no stored classification")
 
     def audit_description(self) -> AuditDescription:

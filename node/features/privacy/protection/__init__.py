@@ -1,7 +1,8 @@
 """Key rows, and the encryption of classified values while workflows run.
 
 - `key_rows.py`, `data_classes.py` and `legal_holds.py` are the tables. Read `key_rows.py` first.
-- `workflow_classification.py` finds the classification that applies to a workflow.
+- `workflow_classification.py` finds the classification that applies to a workflow, including the part that
+  `inherited_classes.py` carries over from its other versions.
 - `input_classifier.py` encrypts values on the node that receives them.
 - `guard.py`, `inbound.py` and `forks.py` check them on the leader.
 - `key_lifecycle.py` and `retention.py` maintain key rows and enforce legal holds inside `apply`.

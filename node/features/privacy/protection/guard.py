@@ -27,6 +27,7 @@ from node.features.privacy.protection.inbound import (
     inbound_encryption_for,
     with_sources,
 )
+from node.features.privacy.protection.inherited_classes import class_sources
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.workflow_classification import (
     classification_for_start,
@@ -85,6 +86,7 @@ class ClassificationGuard(ValueGuard):
             or bool(STORED_CLASSIFICATIONS.of(state))
             # The release's other version may be classified.
             or (is_drawn and state.vault.has_class_keys)
+            or bool(class_sources(state, request.tenant, request.workflow_id or request.draft_of))
         )
 
     async def prepare_start(

@@ -24,6 +24,7 @@ from node.language.messages import NewDataKey, WorkflowClassification
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     CLASSIFIED_VALUE_MARKER,
+    UPLOADS,
     KeyScope,
     is_classified_value,
     may_contain_classified,
@@ -36,7 +37,7 @@ from node.values.classified_inputs import (
 )
 from node.values.data_subjects import SubjectInvalid
 from node.values.encrypted_format import ENCRYPTED_MARKER, for_store, from_store
-from node.values.encryption import Encryptor
+from node.values.encryption import NO_ENCRYPTION, Encryptor
 from node.values.references import (
     CHUNK_BYTES,
     PAYLOAD_BYTES_MAX,
@@ -190,6 +191,24 @@ class InputClassifier(InputTransform):
         chunks = [chunk async for chunk in self._payloads.read(reference.hash, tenant)]
         return await offload_if_large(reference.size, lambda: from_store(b"".join(chunks)))
 
+    async def decrypt_uploads(self, value: bytes, tenant: str) -> bytes:
+        if REFERENCE_MARKER not in value:
+            return value
+        copies: dict[PayloadReference, bytes] = {}
+        for reference in dict.fromkeys(find_references(value)):
+            async with aclosing(self._payloads.read(reference.hash, tenant)) as chunks:
+                is_encrypted = _is_encrypted_upload(await anext(chunks))
+            if is_encrypted:
+                async with self.reserve_memory(reference.encoded()):
+                    copies[reference] = (await self._copy_of_upload(reference, tenant)).encoded()
+        return replace_references(value, lambda each: copies.get(each) or each.encoded()) if copies else value
+
+    async def _copy_of_upload(self, reference: PayloadReference, tenant: str) -> PayloadReference:
+        [value] = await self._crypto.values([await self._upload(reference, tenant)], tenant)
+        encryptor = await self._crypto.encryptor_for_new(tenant) or NO_ENCRYPTION
+        stored = await offload_if_large(len(value), lambda: for_store(encryptor.encrypt(value)))
+        return await self._payloads.keep(stored, tenant=tenant)
+
     async def check_upload(self, name: bytes, tenant: str) -> None:
         """Raise `RequestInvalid` if a payload holds an execution's classified values, whose keys no other execution
         has.
@@ -212,7 +231,7 @@ class InputClassifier(InputTransform):
         async with aclosing(chunks):
             last = await anext(chunks)
             if last.startswith(ENCRYPTED_MARKER, 1) or extension_type_of(last) == BYTES:
-                return last.startswith(CLASSIFIED_VALUE_MARKER, 1)
+                return last.startswith(CLASSIFIED_VALUE_MARKER, 1) and not _is_encrypted_upload(last)
             if may_contain_classified(last):
                 return True
             async for chunk in chunks:
@@ -225,6 +244,10 @@ class InputClassification(ValueTransform):
     """Gives each node an `InputClassifier`."""
 
     input_transform = InputClassifier
+
+
+def _is_encrypted_upload(first_chunk: bytes) -> bool:
+    return first_chunk.startswith(ENCRYPTED_MARKER + UPLOADS.encoded(), 1)
 
 
 def _values_to_encrypt(inputs: bytes, classification: WorkflowClassification) -> list[bytes]:

@@ -7,7 +7,7 @@ the cache. Runners execute untrusted code, so their reports about rows are valid
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 import msgspec
@@ -18,12 +18,13 @@ from node.coordinator.interface.extensions import ValueProtection
 from node.coordinator.interface.rules import Transition
 from node.coordinator.interface.state import Execution, Scope, State, scope_at
 from node.feature_levels import CLASSIFICATION_LEVEL
+from node.features.privacy.protection.inherited_classes import retain_classes
 from node.features.privacy.protection.key_rows import execution_of, key_rows_of, why_keys_unusable
 from node.features.privacy.protection.workflow_classification import (
+    added_classification,
     classification_for_start,
     classification_of,
     declared_classification,
-    stored_classification,
 )
 from node.language.messages import (
     ControlPlan,
@@ -66,6 +67,9 @@ class KeyRowLifecycle(ValueProtection):
 
     def marks_to_store(self, state: State, plan: ControlPlan) -> WorkflowClassification | None:
         return plan.marks if state.level >= CLASSIFICATION_LEVEL else None
+
+    def versions_dropping(self, state: State, key: str, numbers: Collection[int]) -> None:
+        retain_classes(state, key, numbers)
 
     def create_keys(self, t: Transition, x: Execution, key: NewDataKey, *, origin: bytes = b"") -> None:
         create_key_row(t, x, key, enclosing_row=origin)
@@ -244,7 +248,7 @@ def create_key_row(
     own = declared_classification(
         t.state, x.tenant, x.workflow_id, x.plan, t.state.definitions[x.plan].plan.marks
     )
-    stored = stored_classification(t.state, x.tenant, x.workflow_id)
+    stored = added_classification(t.state, x.tenant, x.workflow_id, x.plan)
     outer = rows.get(enclosing_row) if enclosing_row else None
     steps = stored.steps if stored is not None else {}
     step_classes = [*steps.values(), *(own.steps.values() if own is not None else ())]

@@ -20,6 +20,7 @@ from node.features.privacy.protection.key_rows import execution_of, key_rows_of
 from node.features.privacy.protection.state import READ_LOG_PREFIX, ClassifiedDataRead, RecordRead
 from node.language.messages import BUILT_IN_CLASSES
 from node.values.classified_format import ROW_BYTES, DataClasses, KeyScope, merge_classes
+from node.values.credentials import CREDENTIALS
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -41,6 +42,9 @@ async def release_keys(
     released = ReleasedKeys([], {})
     seen: dict[str, DataClasses] = {}
     for lock in locks:
+        if lock == CREDENTIALS:  # They have no key, and reads are not recorded.
+            released.whys.append(None if caller is None or _may_read_credentials(coordinator, caller) else "")
+            continue
         parts = {name: rows.part(lock.row, name) for name in lock.classes}
         why = _why_withheld(coordinator, caller, tenant, lock, has_keys=all(parts.values()))
         released.whys.append(why)
@@ -59,6 +63,13 @@ async def release_keys(
                 f"cannot record your access to classified data in the audit log: {error.message}"
             ) from None
     return released
+
+
+def _may_read_credentials(coordinator: Coordinator, caller: Caller) -> bool:
+    resource = PolicyResource("Class", CREDENTIALS.classes[0])
+    return not (caller.wants_masks or caller.carries) and _may(
+        coordinator, caller, Permission.DATA_READ, resource
+    )
 
 
 def _why_withheld(

@@ -9,9 +9,11 @@ from node.caller import current_caller
 from node.cluster.classified_data import NO_KEY
 from node.cluster.payloads.masking import ReaderKeys, recorded_reads
 from node.cluster.rpc.queries import LeaderCaller
+from node.errors import ThaiyyalError
 from node.features.privacy.protection.queries import GetReaderKeys
 from node.values.class_keys import ClassKeys, MaskFunction
 from node.values.classified_format import ROW_BYTES, KeyScope, mask
+from node.values.credentials import CREDENTIALS
 
 _LOCKS_MAX: Final = 5_000  # per query, about 0.1 s of the leader's time
 
@@ -46,6 +48,14 @@ class ReleasedReaderKeys(ReaderKeys):
                 elif known is not None and not is_own:
                     known |= _read_entries(lock)
         return ClassKeys(tenant_key, parts=parts), lambda lock: mask(lock.classes, reasons.get(lock, ""))
+
+    async def shows_credentials(self, call_leader: LeaderCaller, tenant: str) -> bool:
+        try:
+            [why] = (await call_leader(GetReaderKeys(tenant, [CREDENTIALS], []), stale=True)).whys
+        except ThaiyyalError:
+            return False
+        # A leader of release 0.23.0 looks for a key row.
+        return await super().shows_credentials(call_leader, tenant) if why == NO_KEY else why is None
 
 
 def _read_entries(lock: KeyScope) -> set[tuple[bytes, str]]:

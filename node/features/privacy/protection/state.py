@@ -13,6 +13,7 @@ from node.coordinator.interface.tables import AuditDescription, Command, Interna
 from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES as CLASSES
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS as STORED_CLASSIFICATIONS
+from node.features.privacy.protection.inherited_classes import INHERITANCE as INHERITANCE
 from node.features.privacy.protection.key_rows import KEY_ROWS as KEY_ROWS
 from node.features.privacy.protection.key_rows import SUBJECTS as SUBJECTS
 from node.features.privacy.protection.key_rows import key_rows_of, tenant_of_key_row

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from node.coordinator.interface.state import State
 from node.feature_levels import CLASSIFICATION_LEVEL
-from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
+from node.features.privacy.protection.inherited_classes import (
+    effective_classification,
+    inherited_classification,
+)
 from node.language.messages import ControlPlan, WorkflowClassification
 from node.tenants import key_of
 from node.values.classified_inputs import merge_classifications
@@ -16,10 +18,10 @@ from thaiyyal.api.workflows.names import VersionPin
 def classification_of(
     state: State, tenant: str, workflow_id: str, plan: ControlPlan
 ) -> WorkflowClassification | None:
-    """Return a workflow's classification: the one in its definition, merged with the one stored separately."""
+    """Return a workflow's classification: the one in its definition, merged with the stored and inherited ones."""
     return merge_classifications(
         declared_classification(state, tenant, workflow_id, plan.hash, plan.marks),
-        stored_classification(state, tenant, workflow_id),
+        added_classification(state, tenant, workflow_id, plan.hash),
     )
 
 
@@ -55,14 +57,7 @@ def declared_classification(
         or predates_classification(state, tenant, workflow_id, plan)
     ):
         return None
-    if written.is_sure:
-        return written
-    steps = {
-        id: known
-        for id, classes in written.steps.items()
-        if (known := tuple([name for name in classes if CLASSES.of(state).named(tenant, name) is not None]))
-    }
-    return replace(written, steps=steps) if steps else None
+    return effective_classification(state, tenant, written)
 
 
 def predates_classification(state: State, tenant: str, workflow_id: str, plan: bytes) -> bool:
@@ -74,10 +69,16 @@ def predates_classification(state: State, tenant: str, workflow_id: str, plan: b
     return False
 
 
-def stored_classification(state: State, tenant: str, workflow_id: str) -> WorkflowClassification | None:
-    """Return the classification stored for a workflow id. It also applies to inline and draft runs with that id."""
-    if not STORED_CLASSIFICATIONS.of(state):
+def added_classification(
+    state: State, tenant: str, workflow_id: str, plan: bytes | None
+) -> WorkflowClassification | None:
+    """Return the stored and inherited classification of the plan with this hash, or for None, of any version.
+
+    It also applies to inline and draft runs with the workflow's id.
+    """
+    if not state.vault.has_class_keys and not STORED_CLASSIFICATIONS.of(state):
         return None
-    return STORED_CLASSIFICATIONS.of(state).get(
-        (tenant, workflow_id.removesuffix(" (inline)").removesuffix(" (draft)"))
+    id = workflow_id.removesuffix(" (inline)").removesuffix(" (draft)")
+    return merge_classifications(
+        STORED_CLASSIFICATIONS.of(state).get((tenant, id)), inherited_classification(state, tenant, id, plan)
     )

@@ -20,7 +20,7 @@ from node.authorization.permissions import Permission, permits
 from node.errors import Forbidden, Overloaded, TooLarge
 from node.features.templates.format.publishing.fragments import leaves
 from node.features.templates.publishing.responses import FoundSecrets, SecretMatch
-from node.worker.data_protection.redaction import PART_CHARS_MIN, iter_encoded_forms
+from node.values.secret_forms import PART_CHARS_MIN, iter_encoded_forms
 
 searched_chars_max: Final = 2 * 1024 * 1024
 found_max: Final = 1000

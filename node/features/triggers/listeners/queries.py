@@ -98,6 +98,7 @@ class GetTestCall(Query[Listener], frozen=True, tag=16):
     """Returns a listener to the user who created it. Raises `NotFound`."""
 
     method = "engine.schedules"
+    masks_credentials = True
     allowed_callers = "any node"
     tenant: str
     token: str

@@ -36,6 +36,7 @@ class ListDeliveries(Query[list[DeliveryView]], frozen=True, tag=13):
     """Lists a webhook's deliveries, newest first, or with `id` returns one with its content. Raises `NotFound`."""
 
     method = "engine.schedules"
+    masks_credentials = True
     allowed_callers = "any node"
     tenant: str
     name: str

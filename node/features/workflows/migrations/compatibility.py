@@ -24,6 +24,7 @@ from node.coordinator.interface.state import (
     State,
     scopes_of,
 )
+from node.feature_levels import LEVEL_0_24
 from node.features.workflows.migrations.function_calls import CallSteps, check_calls
 from node.features.workflows.migrations.function_replay import ReplayedCalls
 from node.features.workflows.migrations.layout import MigrationLayout, SettledSteps
@@ -276,7 +277,7 @@ class MigrationFit:
             or WorkflowClassification()
             for plan in (self._old.program.plan, self._new.program.plan)
         ]
-        if (old.subjects, old.inputs) != (new.subjects, new.inputs):
+        if (old.subjects, old.inputs) != (new.subjects, new.inputs) and not self._inherits(old):
             raise CannotMigrate("marks", "", "inputs or subject")
         row = (
             classified_data(state).key_row(state, x.key_rows[0])
@@ -290,6 +291,16 @@ class MigrationFit:
                 is_pending and row is not None and before <= after <= set(row.classes)
             ):
                 raise CannotMigrate("marks", id, f"the class of {id}")
+
+    def _inherits(self, old: WorkflowClassification) -> bool:
+        """Return whether the new version treats inputs like the old one does, as it does after a rollback."""
+        state, x = self._state, self._x
+        new = classified_data(state).classification_of(state, x.tenant, x.workflow_id, self._new.program.plan)
+        return (
+            state.level >= LEVEL_0_24
+            and new is not None
+            and (set(old.subjects), old.inputs) == (set(new.subjects), new.inputs)
+        )
 
 
 def check_continues(x: Execution, versions: VersionPair) -> None:

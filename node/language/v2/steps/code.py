@@ -57,6 +57,8 @@ async def run_turn(step: Step, inputs: Sequence[Value], state: RunState, service
 def turn_request(execution_id: str, inputs: Mapping[str, Value], turn_input: Value) -> dict[str, Value]:
     """Build the request of a turn from the decoded and decrypted `CallHistory.turn_input`."""
     session, (seed, started_at, received, outcome), calls, events = turn_input
+    if type(session) is list:  # The runner has added the function's credentials.
+        session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events}
     if session is None:
         request |= {

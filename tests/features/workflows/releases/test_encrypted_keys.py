@@ -56,7 +56,7 @@ def test_a_start_stays_idempotent_when_classification_changes(tmp_path):
         classified = run("marked")
         assert run("plain") == plain
         said = run_cli("workflows", "rollback", "order", node=cluster.nodes["w"]).stderr
-        assert said == transcribed("customer", "personal")
+        assert said == transcribed("customer")
         assert (run("marked"), run("plain")) == (classified, plain)
         for key in ("plain", "marked"):
             with pytest.raises(ApiError, check=transcribed()):

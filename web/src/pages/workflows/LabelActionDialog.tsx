@@ -7,11 +7,9 @@
 
 import { useState } from "react"
 import { apiPath, post, type Problem, send, type Workflow } from "../../api"
-import { refetchAll, useQuery } from "../../live"
+import { refetchAll } from "../../live"
 import { Dialog } from "../../components/basics"
-import { ClassificationChanges } from "../../components/diff/Changes"
 import { Form } from "../../components/Form"
-import { diffClassification } from "../../components/diff/classificationDiff"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
 import { countBrokenCallers, Callers, ForceCheckbox, useCompatibility } from "../../releases/Callers"
 import {
@@ -23,7 +21,6 @@ import {
   expectedVersion,
   parseReleaseSteps,
   runningRelease,
-  versionUrl,
 } from "../../releases/labels"
 import { versionOptions } from "../../releases/PinField"
 import { updateQueryParams } from "../../route"
@@ -305,20 +302,6 @@ function dialogTexts({
   ]
 }
 
-/** Shows how a rollback changes data classification. Values that are encrypted now may be readable afterwards. */
-function RollbackClassificationChanges({ known, label }: { known: Labels; label: string }) {
-  const { data: from } = useQuery<Workflow>(versionUrl(known.id, expectedVersion(known, label)), {
-    live: false,
-  })
-  const { data: to } = useQuery<Workflow>(versionUrl(known.id, labelOf(known, label)?.before), {
-    live: false,
-  })
-  return (
-    from &&
-    to && <ClassificationChanges classificationChanges={diffClassification(from.workflow!, to.workflow!)} />
-  )
-}
-
 function ConfirmActionDialog(props: LabelActionDialogProps) {
   const { known, verb, label, onClose } = props
   const [title, about, button, done] = dialogTexts(props)
@@ -345,7 +328,6 @@ function ConfirmActionDialog(props: LabelActionDialogProps) {
     <Dialog title={title} onClose={onClose}>
       <Form work={submit} onDone={onClose}>
         <p>{about}</p>
-        {verb === "rollback" && <RollbackClassificationChanges known={known} label={label} />}
         <ReasonInput value={reason} onText={setReason} />
         {tick}
         <footer>

@@ -27,6 +27,7 @@ from node.features.debugging.recordings.process.messages import LanguageEnvironm
 from node.features.debugging.recordings.source import RecordingSource, decode_moves
 from node.language import codec
 from node.language.packages.pins import pins_in
+from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
 from node.values.references import REFERENCE_MARKER
 
@@ -158,7 +159,12 @@ class _ExecutionTree:
 
 
 def _may_be_opaque(stored: bytes) -> bool:
-    return REFERENCE_MARKER in stored or ENCRYPTED_MARKER in stored or ENCRYPTED_TEXT_MARKER_BYTES in stored
+    return (
+        REFERENCE_MARKER in stored
+        or ENCRYPTED_MARKER in stored
+        or ENCRYPTED_TEXT_MARKER_BYTES in stored
+        or may_have_credentials(stored)
+    )
 
 
 def _children_of(source: RecordingSource, record: Execution, stored: list[bytes]) -> list[str]:

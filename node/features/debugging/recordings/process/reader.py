@@ -41,6 +41,7 @@ from node.values.classified_format import (
     mask,
     may_contain_classified,
 )
+from node.values.credentials import CREDENTIAL_MASK, CREDENTIALS, Credentials, may_have_credentials
 from node.values.encrypted_format import (
     ENCRYPTED_MARKER,
     ENCRYPTED_TEXT_MARKER,
@@ -142,7 +143,15 @@ class ClusterRecordingReader:
                     encoded = self._unlocked(key_scopes_in(encoded)).decrypt(encoded, self._mask)
             except DecryptionFailed as error:
                 raise Unavailable(f"a value cannot be read: {error}") from None
+        found = Credentials([encoded]) if may_have_credentials(encoded) else None
+        if found and (self._masks_all or not self._shows_credentials):
+            self.masked.add(CREDENTIAL_MASK)
+            return found.masked(encoded)
         return encoded
+
+    @cached_property
+    def _shows_credentials(self) -> bool:
+        return _request_from_node(m.JobUnlockRequest([CREDENTIALS]), ReleasedKeys)[0].whys[0] is None
 
     def decrypt_text(self, text: str) -> str:
         """See `RecordingReader.decrypt_text`."""

@@ -1,0 +1,287 @@
+"""Finds, marks and masks the credentials that an execution receives, such as OAuth tokens.
+
+A credential is recognized by its name (`access_token`, or `api_key` in a `query` or `headers` object). A step can copy
+it to a place without that name, so the runner *marks* each string that contains a credential of its task. Readers
+without access to the data class `credential` get a mask in place of named and marked strings.
+
+A mark is a msgpack string header that is one size wider than necessary. Every decoder reads it as an ordinary string,
+so steps need no key, and neither does the cluster. A string of 64 KiB or more has no wider header, and is not marked.
+
+`apply` uses these rules too, so changing them needs a new cluster feature level.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
+from os.path import commonprefix
+from typing import Any, Final
+
+from msgpack import Unpacker
+from msgpack.exceptions import UnpackException
+
+from node.values.classified_format import ROW_BYTES, KeyScope, mask
+from node.values.references import ReferenceInvalid, array_of, elements, text_element, text_of_element
+from node.values.secret_forms import PART_CHARS_MIN, iter_encoded_forms
+
+CREDENTIALS: Final = KeyScope(bytes(ROW_BYTES), ("credential",))
+"""Stands for all credentials when the leader decides what a caller may read. It has no key row."""
+CREDENTIAL_MASK: Final = mask(CREDENTIALS.classes)
+ENCODED_MASK: Final = text_element(CREDENTIAL_MASK)
+
+_SEARCHED_MAX: Final = 32
+"""The number of credentials that are found inside longer strings too. The others must match a whole string."""
+_CUT_CHARS_MIN: Final = 12
+_TOKEN: Final = re.compile(r"[\w.~+/=%-]{16,}", re.ASCII)
+_PASSED_ON_MAX: Final = 8
+_ENCODED_CHARS_MAX: Final = 4096
+_OPAQUE_CHARS_MIN: Final = 20
+"""The length from which a value with an ambiguous name, such as `token` or `key`, counts as a credential."""
+
+_MARK_16, _MARK_32 = b"\xda\0", b"\xdb\0\0"
+_PRINTABLE: Final = rb"[\t-\r -~\x80-\xff]{6}"
+_MARKS: Final = (
+    re.compile(rb"\xda\0[\6-\xff]" + _PRINTABLE),
+    re.compile(rb"\xdb\0\0[\1-\xff][\0-\xff]" + _PRINTABLE),
+)
+_OBJECTS: Final = tuple(
+    re.compile(name + rb"(?=[\x81-\x8f\xde])") for name in (rb"\xa7headers", rb"\xa5query")
+)
+_KINDS: Final = rb"(?:access|refresh|id|auth|oauth|bearer|session|security|identity|jwt|api|bot)[_-]?token"
+_FIELD_END: Final = re.compile(rb"oken(?:_secret)?(?=[\xa6-\xbf\xd9-\xdb])")
+_FIELD_NAME: Final = re.compile(
+    rb"(?:(\xa5token)|[\xa7-\xbf](?:[a-z0-9]+[_-])*" + _KINDS + rb"(?:_secret)?)\Z", re.IGNORECASE
+)
+_IN_TEXT: Final = re.compile(rb"""oken(?:=|\\?["']: ?\\?["'])([\w.~+/%-]{8,}=*)""")
+_TEXT_NAME: Final = re.compile(rb"(?<![a-z])" + _KINDS + rb"\Z", re.IGNORECASE)
+
+_WORD: Final = re.compile(r"[A-Z]?[a-z0-9]+|[A-Z]+(?![a-z])")
+_CREDENTIAL_WORD: Final = re.compile(
+    r"\w*(?:secret|password|passwd|passcode|passphrase|apikey|credentials?)|pwd|pass|auth|authorization|"
+    r"authentication|cookie|jwt|bearer|(?:access|auth|api|id|refresh)(?:token|key)"
+)
+_SECRET_KEYS: Final = re.compile(
+    r"api|auth|access|secret|private|subscription|functions?|app|application|license|client|webhook|hook|shared|"
+    r"security|master|admin|service|session|signing|account"
+)
+_PLAIN_TOKENS: Final = frozenset(
+    {
+        "page",
+        "next",
+        "prev",
+        "previous",
+        "continuation",
+        "pagination",
+        "cursor",
+        "sync",
+        "delta",
+        "skip",
+        "idempotency",
+    }
+)
+_PLACEHOLDER: Final = re.compile(r"(?:\w+ )?(?:\*{3}|\[[a-z][\w., -]*\]|\{\{[^}]*\}\})")
+_SCHEME: Final = re.compile(r"(?:bearer|basic|token) +(\S+)", re.IGNORECASE)
+
+
+def may_have_credentials(value: bytes) -> bool:
+    """Return False if an encoded value certainly has no credential. This is the fast check for hot paths."""
+    return (
+        b"oken" in value
+        or _MARK_16 in value
+        or _MARK_32 in value
+        or b"\xa7headers" in value
+        or b"\xa5query" in value
+    )
+
+
+def may_name_credentials(piece: bytes) -> bool:
+    """Check a piece of a large encoded value like `may_have_credentials`, but more slowly and more precisely."""
+    return any(pattern.search(piece) for pattern in (*_MARKS, *_OBJECTS, _FIELD_END, _IN_TEXT))
+
+
+class Credentials:
+    """The credentials in some encoded values. The object is false if there are none."""
+
+    __slots__ = ("_forms", "_searched", "_texts")
+
+    def __init__(self, named: Iterable[bytes | None], marked: Iterable[bytes] = ()) -> None:
+        """Collect the named and marked credentials of `named`, and only the marked ones of `marked`."""
+        found: dict[str, None] = {}
+        for value in named:
+            if value is not None and may_have_credentials(value):
+                for find in (_token_fields, _request_fields, _tokens_in_texts, _marked_strings):
+                    found.update(dict.fromkeys(find(value)))
+        for value in marked:
+            found.update(dict.fromkeys(_marked_strings(value)))
+        texts = [text for text in found if text and not _is_placeholder(text)]
+        texts += [scheme[1] for text in texts if (scheme := _SCHEME.fullmatch(text))]
+        self._texts = frozenset([text.encode("utf-8", "replace") for text in texts])
+        searched = self._searched = [text for text in texts if len(text) >= PART_CHARS_MIN][:_SEARCHED_MAX]
+        self._forms = sorted({form for text in searched for form in _forms_of(text)}, key=len, reverse=True)
+
+    def __bool__(self) -> bool:
+        return bool(self._texts)
+
+    def marked(self, value: bytes) -> bytes:
+        """Return the encoded value with a mark on each string that contains a credential."""
+        return self._replace(value, _with_mark)
+
+    def appended_to(self, value: bytes) -> bytes:
+        """Return an array of the encoded value and the first few credentials, so that a later task finds them."""
+        texts = [text for text in dict.fromkeys(self._searched) if len(text) <= _ENCODED_CHARS_MAX][
+            :_PASSED_ON_MAX
+        ]
+        return array_of([value, *[_with_mark(text.encode("utf-8", "replace")) for text in texts]])
+
+    def masked(self, value: bytes) -> bytes:
+        """Return the encoded value with the mask in place of each string that contains a credential."""
+        return self._replace(value, lambda _: ENCODED_MASK)
+
+    def masked_text(self, text: str) -> str:
+        """Return a message with the mask in place of each credential, including tokens that it names itself."""
+        if not self._forms and "oken" not in text:
+            return text
+        data = given = text.encode("utf-8", "replace")
+        for form in (*self._forms, *map(str.encode, _tokens_in_texts(data))):
+            data = data.replace(form, CREDENTIAL_MASK.encode())
+        for whole in map(str.encode, filter(_TOKEN.fullmatch, self._searched)):  # Messages truncate values.
+            while (at := data.find(whole[:_CUT_CHARS_MIN])) >= 0:
+                end = at + len(commonprefix([whole, data[at : at + len(whole)]]))  # noqa: RUF071 - not paths
+                data = data[:at] + CREDENTIAL_MASK.encode() + data[end:]
+        return text if data == given else data.decode("utf-8", "replace")
+
+    def masked_fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields of a log line with their credentials masked."""
+        return {
+            name: value
+            if not isinstance(value, str)
+            else CREDENTIAL_MASK
+            if _TEXT_NAME.search(name.encode("utf-8", "replace")) and not _is_placeholder(value)
+            else self.masked_text(value)
+            for name, value in fields.items()
+        }
+
+    def _replace(self, value: bytes, by: Callable[[bytes], bytes]) -> bytes:
+        texts, forms = self._texts, [form for form in self._forms if form in value]
+        if not forms and len(texts) <= _SEARCHED_MAX and not any(map(value.__contains__, texts)):
+            return value
+        parts: list[bytes] = []
+        last, before = 0, b""
+        for at, end in elements(value):
+            first = value[at]
+            head = 1 if 0xA0 <= first < 0xC0 else 1 + (1 << first - 0xD9) if 0xD9 <= first <= 0xDB else 0
+            text = value[at + head : end] if head else b""
+            # A short credential could be an ordinary word, so it counts only after its name.
+            if any(map(text.__contains__, forms)) or (
+                text in texts
+                and (len(text) >= PART_CHARS_MIN or _chars_min(before.decode("utf-8", "replace")) == 1)
+            ):
+                parts += (value[last:at], by(text))
+                last = end
+            before = text
+        return b"".join([*parts, value[last:]])
+
+
+NO_CREDENTIALS: Final = Credentials(())
+
+
+def mask_credentials(value: bytes) -> bytes:
+    """Return an encoded value with its own credentials masked."""
+    return Credentials([value]).masked(value) if may_have_credentials(value) else value
+
+
+def _with_mark(text: bytes) -> bytes:
+    if len(text) < 256:
+        return b"\xda" + len(text).to_bytes(2, "big") + text
+    return b"\xdb" + len(text).to_bytes(4, "big") + text
+
+
+@lru_cache(maxsize=256)
+def _encoded_forms(text: str) -> frozenset[bytes]:
+    return frozenset([form.encode("utf-8", "replace") for form in iter_encoded_forms(text)])
+
+
+def _forms_of(text: str) -> Iterable[bytes]:
+    return _encoded_forms(text) if len(text) <= _ENCODED_CHARS_MAX else [text.encode("utf-8", "replace")]
+
+
+def _is_placeholder(text: str) -> bool:
+    """Return whether a text is a mask, a redacted secret or a template."""
+    return _PLACEHOLDER.fullmatch(text) is not None
+
+
+def _marked_strings(value: bytes) -> list[str]:
+    if not any(pattern.search(value) for pattern in _MARKS):
+        return []
+    try:
+        return [
+            text_of_element(value[at:end]) or ""
+            for at, end in elements(value)
+            if value[at] >= 0xDA and any(pattern.match(value, at, end) for pattern in _MARKS)
+        ]
+    except ReferenceInvalid:
+        return []
+
+
+def _token_fields(value: bytes) -> Iterator[str]:
+    """Yield the strings in fields such as `access_token`, at any depth."""
+    for end in _FIELD_END.finditer(value):
+        name = _FIELD_NAME.search(value, max(0, end.end() - 32), end.end())
+        if name is None or value[name.start()] != 0xA0 + len(name[0]) - 1:
+            continue
+        text = _decode_at(value, end.end())
+        if isinstance(text, str) and _is_opaque(text, _OPAQUE_CHARS_MIN if name[1] else PART_CHARS_MIN):
+            yield text
+
+
+def _tokens_in_texts(value: bytes) -> Iterator[str]:
+    """Yield the tokens in unparsed JSON, forms and URLs."""
+    for found in _IN_TEXT.finditer(value):
+        if _TEXT_NAME.search(value, max(0, found.start() - 16), found.start() + 4):
+            yield found[1].decode()
+
+
+def _request_fields(value: bytes) -> Iterator[str]:
+    """Yield the credentials in the `headers` and `query` objects of requests and responses."""
+    for pattern in _OBJECTS:
+        for found in pattern.finditer(value):
+            fields = _decode_at(value, found.end())
+            for name, given in fields.items() if isinstance(fields, dict) else ():
+                if isinstance(name, str) and (chars_min := _chars_min(name)):
+                    for text in given if isinstance(given, list) else [given]:
+                        if isinstance(text, str) and (chars_min == 1 or _is_opaque(text, chars_min)):
+                            yield text
+
+
+def _chars_min(name: str) -> int:
+    """Return the length from which a header or query parameter is a credential, or 0 if it never is."""
+    return _chars_min_of_name(name) if len(name) <= 100 else 0
+
+
+@lru_cache(maxsize=1024)
+def _chars_min_of_name(name: str) -> int:
+    *others, last = [word.lower() for word in _WORD.findall(name)] or [""]
+    if _CREDENTIAL_WORD.fullmatch(last):
+        return 1
+    if last == "token":
+        return int(_PLAIN_TOKENS.isdisjoint(others))
+    if last == "key" and any(map(_SECRET_KEYS.fullmatch, others)):
+        return 1
+    return _OPAQUE_CHARS_MIN if last in ("key", "code") and others in ([], ["x"]) else 0
+
+
+def _is_opaque(text: str, chars_min: int) -> bool:
+    """Return whether a text is long enough and, apart from a scheme such as `Bearer`, a single word."""
+    return len(text) >= chars_min and (" " not in text or _SCHEME.fullmatch(text) is not None)
+
+
+def _decode_at(value: bytes, at: int) -> object:
+    """Decode the element at an offset, or return None if the bytes only look like one."""
+    stream = io.BytesIO(value)
+    stream.seek(at)
+    try:
+        return Unpacker(stream, read_size=2048, max_buffer_size=1 << 20, strict_map_key=False).unpack()
+    except (UnpackException, ValueError, TypeError):
+        return None
