@@ -54,10 +54,10 @@ def _next_segments(program: Program, x: Execution) -> Iterator[int]:
 
 
 def _cleanup_segments(program: Program, x: Execution) -> Iterator[int]:
-    """Yield the first segments of the `finally` steps and compensations that are certain to run."""
+    """Yield the first segments of the `finally` steps and the compensations, which an overdue timeout would run."""
     if (saga := x.saga) is None:
         return
-    due = {each.step for each in (*saga.due.values(), *(saga.pending.values() if x.ending else ()))}
+    due = {each.step for each in saga.entries()}
     for body in program.handlers:
         undoes = program.bodies[body].undoes
         if not saga.finally_status if undoes is None else program.plan.step_ids[undoes] in due:

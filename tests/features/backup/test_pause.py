@@ -9,7 +9,7 @@ import pytest
 
 from node.features.backup.recovery import recover_single
 from node.features.backup.restore import restore_backup
-from node.features.backup.state import ResumeCluster
+from node.features.backup.state import PauseAfterRestore, ResumeCluster
 from raft.storage_api import Config
 from tests.features.backup.test_backup import back_up, node, settled
 from tests.support.nodes.embedded_node import embedded_node, run_cli
@@ -47,11 +47,39 @@ async def test_the_pause_survives_a_restart_and_leaves_no_write_in_doubt(tmp_pat
         assert (attempt.failures, attempt.is_unsure, rig.engine.serves("default")) == (0, False, True)
 
 
-def waiting_then(*steps: dict, **more: object) -> dict:
+def waiting_then(*steps: dict) -> dict:
     """Return a workflow that waits for the signal `go`, and then runs the steps in order."""
     nodes = [{"id": "wait", "type": "wait_signal", "data": {"name": "go"}}, *steps]
     edges = [{"source": a["id"], "target": b["id"]} for a, b in zip(nodes, steps, strict=False)]
-    return {"language": 2, "nodes": nodes, "edges": edges, **more}
+    return {"language": 2, "nodes": nodes, "edges": edges}
+
+
+def test_compensations_and_loop_bodies_are_listed_and_a_sent_write_can_be_skipped(tmp_path):
+    with ledger() as sink, embedded_node(tmp_path, *OPTIONS) as served, served.client() as client:
+
+        def post(name: str, **more: object) -> dict:
+            return {"id": name, "type": "http", "data": {"method": "POST", "url": sink.url(name)}, **more}
+
+        saga = waiting_then()
+        saga["nodes"] += [post("book", policy={"undo": "refund"}), post("refund")]
+        saga["edges"] = [{"source": "book", "target": "wait"}]
+        booked = client.start(saga).id
+        eventually(lambda: client.get(booked).status == "waiting")
+        served.call(served.parts.voter.coordinator.commands.propose, PauseAfterRestore())
+        loop = waiting_then({"id": "each", "type": "for_each", "data": {"items": [1]}}, post("mail"))
+        loop["edges"][1]["sourceHandle"] = "item"
+        looping, paid = client.start(loop).id, client.start({"language": 2, "nodes": [post("pay")]}).id
+        listed = {each.id: each.steps for each in client.cluster.pending_writes()}
+        assert listed == {booked: ("refund",), looping: ("mail",), paid: ("pay",)}
+
+        served.request("POST", f"/v1/executions/{paid}/pause", {})
+        assert paid not in [each.id for each in client.cluster.pending_writes()]
+        eventually(lambda: client.why(paid)["reasons"][0]["code"] == "paused")
+        served.request("POST", f"/v1/executions/{paid}/steps/pay/skip", {"value": 1})
+        client.cluster.resume(repeat_writes=True)
+        if client.get(paid).status == "paused":
+            served.request("POST", f"/v1/executions/{paid}/resume", {})
+        assert (client.wait(paid).status, sink.of("pay")) == ("completed", [])
 
 
 def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_path):

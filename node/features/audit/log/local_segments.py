@@ -20,7 +20,6 @@ from node.coordinator.interface.stores import ChainPosition
 from node.errors import Conflict, StorageFull, ThaiyyalError, Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.retention import (
-    ARCHIVED_BYTES,
     FETCHED_SHARE,
     SegmentDiskBudget,
     compute_disk_budget,
@@ -58,7 +57,7 @@ class LocalSegmentManager:
         """The segments that cannot be reproduced from the local rows."""
         self.unobtainable: set[int] = set()
         """The segments that this voter should store, but that no source could provide."""
-        self.budget = SegmentDiskBudget(*[coordinator.settings.audit_disk_bytes or ARCHIVED_BYTES] * 3)
+        self.budget = self._measure_budget()
         self.retained: list[AuditSegment] = []
         self._missing: list[AuditSegment] = []
         self._unstamped: set[int] = set()  # Segments whose timestamp no source had.
@@ -114,6 +113,13 @@ class LocalSegmentManager:
 
     # ---- retention -----------------------------------------------------------------------------------------
 
+    def _measure_budget(self, used: int = 0) -> SegmentDiskBudget:
+        disk, limit = (
+            shutil.disk_usage(self._files.folder.parent),
+            self._coordinator.settings.audit_disk_bytes,
+        )
+        return compute_disk_budget(limit, used=used, free=disk.free, total=disk.total)
+
     async def _plan(self) -> None:
         version, now = self._version(), self._coordinator.clock.monotonic()
         if version == self._planned[0] and now <= self._planned[1] + _PLAN_INTERVAL_S:
@@ -121,10 +127,7 @@ class LocalSegmentManager:
         if now > self._planned[1] + _PLAN_INTERVAL_S:
             self.unobtainable.clear()
         settings, files = self._coordinator.settings, self._files
-        disk = await asyncio.to_thread(shutil.disk_usage, files.folder.parent)
-        self.budget = compute_disk_budget(
-            settings.audit_disk_bytes, used=files.size, free=disk.free, total=disk.total
-        )
+        self.budget = await asyncio.to_thread(self._measure_budget, files.size)
         known = await self._newest_first()
         has_archive = bool(settings.audit_archive)
         self.retained = select_retained(
