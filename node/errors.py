@@ -2,6 +2,7 @@
 
     ThaiyyalError
     ├── RequestInvalid         400/422  the request or workflow is invalid; see `problems`
+    │   ├── ConsentRequired    409      the request could repeat a write or remove all rules, and lacks consent
     │   └── ExpressionInvalid  422      an expression is invalid or has no value; see `position`
     ├── Forbidden              403      the caller is authenticated but not authorized
     │   ├── AgreementNeeded    403      the policies in `rules` require approval first
@@ -79,6 +80,14 @@ class ExpressionInvalid(RequestInvalid):
     def __init__(self, message: str, *, position: int | None = None, field: str = "expression") -> None:
         super().__init__(f"{field}: {message}", problems=[Problem(field, message)])
         self.position = position
+
+
+class ConsentRequired(RequestInvalid):
+    """The request has a dangerous effect, which the message describes. It is accepted if `field` is true."""
+
+    def __init__(self, message: str, *, field: str) -> None:
+        problems = [Problem(field, f"set `{field}` to true to go ahead")]
+        super().__init__(message, code="consent_required", status=409, problems=problems)
 
 
 class Forbidden(ThaiyyalError):

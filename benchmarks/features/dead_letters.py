@@ -79,7 +79,7 @@ async def run(count: int) -> None:
                 ),
                 await measure("groups", lambda: ask(GroupDeadLetters(ALL))),
                 await measure("dry run", lambda: change_all(ask, "redrive", ALL, dry_run=True)),
-                await measure("redrive all", lambda: change_all(ask, "redrive", ALL)),
+                await measure("redrive all", lambda: change_all(ask, "redrive", ALL, resend_unknown=True)),
             ]
             await wait_for_dead_letters(rig, count)
             rows.append(await measure("purge all", lambda: change_all(ask, "purge", ALL)))

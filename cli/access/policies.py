@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -13,12 +12,12 @@ from cli.access.egress_log import fetch_step_plan, print_plan
 from cli.approvals.change_request_output import local_time_text
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
 from cli.common.options import (
     DurationParam,
     complete_file_path,
-    confirm,
     json_option,
     node_option,
     yes_option,
@@ -144,8 +143,8 @@ def put_command(
 ) -> None:
     """Replace the current rules with those of FILE.
 
-    A file without rules removes all of them, including those that turn the sandbox on. On a terminal, the command
-    asks for confirmation first. In a script, it prints a warning.
+    A file without rules removes all of them, including those that turn the sandbox on. You must confirm that, or
+    pass --yes.
 
     \b
     Example:
@@ -153,16 +152,17 @@ def put_command(
     """
     text = read_text(file)
     before = call_node(addresses, lambda client: _current_rules(client, everywhere=everywhere))
-    if not yes and before != [] and not _COMMENT.sub("", text).strip():
-        loss = _describe_removal(before, everywhere=everywhere)
-        if os.isatty(0):
-            confirm(f"{file} contains no rules. {loss} Continue?", yes)
-        else:  # Scripts that were written for earlier releases remove rules in this way.
-            note(f"warning: {file} contains no rules. {loss} Add --yes if that is intended.")
-    made = call_node(
-        addresses,
-        lambda client: client.access.put_rules(text, all_tenants=everywhere, if_revision=if_revision),
-    )
+
+    def send(is_confirmed: bool) -> Mapping[str, Any]:
+        return call_node(
+            addresses,
+            lambda client: client.access.put_rules(
+                text, all_tenants=everywhere, if_revision=if_revision, remove_all=is_confirmed and is_empty
+            ),
+        )
+
+    is_empty = not _COMMENT.sub("", text).strip()
+    made = with_consent(send, yes)
     remaining_ids = {rule["id"] for rule in made["rules"]}
     if gone := [rule["id"] for rule in before or () if rule["id"] not in remaining_ids]:
         note(f"removed rules: {', '.join(gone)}")
@@ -200,16 +200,6 @@ async def _current_rules(client: Client, *, everywhere: bool) -> list[Mapping[st
         return list((await client.access.rules(all_tenants=everywhere))["rules"])
     except ApiError:  # For example, a rule requires an approval for every call that manages access.
         return None
-
-
-def _describe_removal(current: list[Mapping[str, Any]] | None, *, everywhere: bool) -> str:
-    scope = "cluster-wide rule" if everywhere else "rule of the tenant"
-    if current is None:
-        return f"This removes every {scope}, which may turn the sandbox off."
-    text = f"This removes every {scope} ({len(current)} in total)."
-    if any("connect" in rule.get("of_steps", ()) for rule in current):
-        text += " Python steps then run without the sandbox, unless other rules name `connect`."
-    return text
 
 
 @click.command()

@@ -1,5 +1,6 @@
 """Code that several command groups share. Start with options.py and node_calls.py.
 
+consent.py            confirms an effect that the node refuses without consent
 options.py            `--node`, `--json`, `--yes`, and parsers for inputs and durations
 node_calls.py         `call_node`, which commands use to send requests
 approval_options.py   `--wait` and `--urgent`, for calls that need approval

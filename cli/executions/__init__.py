@@ -8,5 +8,5 @@ local_access.py    the secrets and connections of a local run
 batch_changes.py   applies `cancel`, `pause` and similar commands to several executions
 forks.py           the options and implementation of `fork`
 result_files.py    `executions show --output`
-write_advice.py    warnings about in-doubt and repeated writes
+write_advice.py    descriptions of in-doubt writes
 """

@@ -11,8 +11,9 @@ import click
 from cli.approvals.change_request_output import print_pending_approval
 from cli.common import exits
 from cli.common.approval_options import change_request_options, current_approval_settings
+from cli.common.consent import CONSENT_REQUIRED, RESEND_UNKNOWN, resend_unknown_option, with_consent
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, option_group
 from cli.ui.cleanup_output import cleanup_lines
 from cli.ui.output import one_line, out_console, print_json, status_text
 from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
@@ -36,27 +37,40 @@ def change_command(
     *,
     before: Callable[[list[str], Sequence[str]], None] | None = None,
     after: Callable[[list[str], Sequence[str]], None] | None = None,
+    can_resend: bool = False,
 ) -> click.Command:
     """Return a command that calls `change`, a method of Client that takes an ID, `reason` and `by`, for each execution.
 
-    `before` and `after` print notes. They get the node addresses and the execution IDs.
+    `before` and `after` print notes. They get the node addresses and the execution IDs. With `can_resend`, the
+    command has the option `--resend-unknown`, which `change` takes too.
     """
 
     @click.command()
     @ids_argument
+    @option_group(*[resend_unknown_option] * can_resend)
     @reason_option
     @by_option
     @change_request_options
     @node_option
     @json_option
     def command(
-        execution_ids: tuple[str, ...], reason: str, by: str, addresses: list[str], as_json: bool
+        execution_ids: tuple[str, ...],
+        reason: str,
+        by: str,
+        addresses: list[str],
+        as_json: bool,
+        resend_unknown: bool = False,
     ) -> None:
         if before is not None:
             before(addresses, execution_ids)
-        outcomes = change_each(
-            addresses, execution_ids, lambda client, id: change(client, id, reason=reason, by=by)
-        )
+
+        def send(is_confirmed: bool) -> list[tuple[str, ChangeOutcome]]:
+            given = {"resend_unknown": True} if is_confirmed else {}
+            return change_each(
+                addresses, execution_ids, lambda client, id: change(client, id, reason=reason, by=by, **given)
+            )
+
+        outcomes = with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
         if after is not None:
             after(addresses, execution_ids)
         show_changed(outcomes, as_json=as_json)
@@ -103,7 +117,9 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
     for id, ended in not_done:
         click.echo(f"{id}: {one_line(str(ended))}", err=True)
     if refused:
-        raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused", exits.REFUSED)
+        lacks_consent = any(error.code == CONSENT_REQUIRED for _, error in refused)
+        advice = f"; to send their in-doubt writes again, add {RESEND_UNKNOWN}" * lacks_consent
+        raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused{advice}", exits.REFUSED)
     if not_done:
         raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not carried out", exits.NOT_OK)
     if pending:

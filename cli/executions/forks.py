@@ -10,16 +10,16 @@ from typing import Any
 import click
 
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.files import json_value, read_workflow_file
 from cli.common.node_calls import call_node
 from cli.common.options import Command, complete_file_path, option_group, parse_pairs, yes_option
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.batch_changes import by_option, reason_option, show_changed
-from cli.executions.write_advice import fork_warning, warn_first
 from cli.ui.output import print_json
 from thaiyyal.api.executions.forks import ForkOptions
-from thaiyyal.client import Client
+from thaiyyal.client import Client, Execution
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,14 +106,12 @@ def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, a
         resolved = call_node(addresses, partial(_resolve_step, execution_id, arguments.from_step))
         arguments, options["path"] = replace(arguments, from_step=resolved.step), resolved.path
 
-    async def check(client: Client) -> str:
-        return fork_warning(await client.fork(execution_id, arguments.from_step, dry_run=True, **options))
+    def send(is_confirmed: bool) -> Execution:
+        given: ForkOptions = {**options, "repeat_writes": is_confirmed}
+        return call_node(addresses, lambda client: client.fork(execution_id, arguments.from_step, **given))
 
     if not arguments.dry_run:
-        warn_first(addresses, check, yes=arguments.yes, masked=False)  # A forecast contains no values.
-        execution = call_node(
-            addresses, lambda client: client.fork(execution_id, arguments.from_step, **options)
-        )
+        execution = with_consent(send, arguments.yes)
         show_changed([(execution.id, execution)], as_json=as_json)
         return
     forecast = call_node(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict
@@ -70,7 +69,7 @@ def erase_command(
     """Permanently erase all classified data about a person.
 
     Data of ended executions that is not under legal hold becomes unreadable within seconds, and is removed from the
-    voters' disks within a day. On a terminal, the command shows what will be erased and asks for confirmation. With
+    voters' disks within a day. The command shows what will be erased, and you must confirm that or pass --yes. With
     --now, the exit status is 7 if the erasure is waiting for someone to act.
 
     \b
@@ -87,10 +86,10 @@ def erase_command(
         return
     if why is None:
         raise click.UsageError('give a reason, such as --why "request of 3 March", or use --dry-run')
-    if os.isatty(0) and not yes:
+    if not yes:
         preview = call_node(addresses, lambda client: client.erasure.preview(subject))
         _print_lines(_preview_lines(preview), err=True)
-        if shared or not preview.shared:
+        if shared or not preview.shared:  # Otherwise the node refuses it.
             confirm("Permanently erase this data?", yes)
     to_the_end = current_approval_settings().wait
 

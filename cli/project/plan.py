@@ -450,7 +450,10 @@ class _ProjectPlanner:
         # A rule without @id is named after its position, so only its content identifies it.
         named = {id for id in old.keys() & new.keys() if not re.fullmatch(r"rule \d+", id)}
         removed = [id for id in old if id not in named and old[id] not in new.values()]
-        send = partial(self._client.access.put_rules, file.text, if_revision=current["revision"])
+        is_emptied = bool(removed) and not new  # This needs --force, like any removal.
+        send = partial(
+            self._client.access.put_rules, file.text, if_revision=current["revision"], remove_all=is_emptied
+        )
         _set_change(item, {} if current["text"] else None, {}, send)
         item.changes = [f"+ {id}" for id in new if id not in named and new[id] not in old.values()]
         item.changes += [f"~ {id}" for id in new if id in named and old[id] != new[id]]

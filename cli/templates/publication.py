@@ -17,6 +17,7 @@ import msgspec
 from cli.common import exits
 from cli.common.files import read_workflow_file
 from cli.common.node_calls import call_node
+from cli.common.options import confirm
 from cli.templates.catalogue_folders import CatalogueIndexResult, write_catalogue_index
 from cli.templates.check_command import NodeVaultScanner, hidden_files, print_findings, run_sample_quietly
 from cli.templates.new_samples import SampleCollector, to_plain_json, value_lines
@@ -70,9 +71,13 @@ class TemplatePublisher:
             findings = self._run_checks(files)
             is_refused = any(not each.allowed for each in findings)
             self._show(findings)
-            for line in () if is_refused else self._overwrite_warnings(files):
+            losses = [] if is_refused else list(self._overwrite_warnings(files))
+            for line in losses:
                 note(one_line(line))
-            indexed = self._write(files) if not (is_refused or options.dry_run) and self._confirm() else None
+            indexed = None
+            if not (is_refused or options.dry_run):
+                self._confirm(findings, has_losses=bool(losses))
+                indexed = self._write(files)
         if options.as_json:
             print_json(self._json_report(findings, indexed))
         if indexed is not None:
@@ -300,14 +305,15 @@ class TemplatePublisher:
                 "and nodes that have its key will reject it"
             )
 
-    def _confirm(self) -> bool:
+    def _confirm(self, findings: Sequence[TemplateFinding], *, has_losses: bool) -> None:
+        """A script needs `--yes` only if the template has values from real executions, or if something is lost."""
         options = self._options
-        if options.asks:
-            return click.confirm(one_line(f"Write this into {options.folder}, for others to read?"), err=True)
-        if options.executions and not options.yes:
-            note("these values come from real executions: review them, and add --yes if others may see them")
-            return False
-        return True
+        if not (options.asks or options.executions or has_losses):
+            return
+        if options.as_json and not options.yes:  # The report shows what there is to confirm.
+            print_json(self._json_report(findings, None))
+        origin = "These values come from real executions. " * bool(options.executions)
+        confirm(one_line(f"{origin}Write this into {options.folder}, for others to read?"), options.yes)
 
     def _write(self, files: Mapping[str, dict[str, bytes]]) -> CatalogueIndexResult:
         folder = self._options.folder

@@ -61,6 +61,11 @@ class Action(NamedTuple):
     name: str
     path: str
 
+    @property
+    def body(self) -> dict[str, Any]:
+        """The request's body. The service honours idempotency keys, so in-doubt writes may be sent again."""
+        return {"resend_unknown": True} if self.path.endswith(("/retry", "/redrive")) else {}
+
 
 @dataclass(slots=True)
 class Snapshot:
@@ -169,7 +174,7 @@ class Payments:
         if actions:
             action = rng.choice(actions)
             with run.record.operation(self.name, number, action.name, order.key, action.path, node=node):
-                await run.api.call(node, "POST", action.path, {})
+                await run.api.call(node, "POST", action.path, action.body)
 
     async def _read(self, run: Run, order: Order, node: int | None = None) -> Snapshot:
         """Read an order through `node`, or without one through any node that responds."""
@@ -220,7 +225,7 @@ class Payments:
                 if snapshot.has_ended and not actions:
                     return
                 for action in actions:
-                    await run.ask("POST", action.path, {})
+                    await run.ask("POST", action.path, action.body)
             except (ApiFailed, Unknown) as error:
                 run.record.write(self.name, "settling_error", key=order.key, error=str(error)[:300])
             await asyncio.sleep(0.5)

@@ -20,7 +20,7 @@ ORDERED = 120
 OVERTAKEN_MAX = 12
 """The tolerated priority inversions per worker, which runs eight tasks per slot concurrently (ADR 0013)."""
 
-REDRIVE = ("/v1/dead-letters:redrive", {"code": "curable", "all": True})
+REDRIVE = ("/v1/dead-letters:redrive", {"code": "curable", "all": True, "resend_unknown": True})
 
 
 class Queue:

@@ -130,7 +130,8 @@ class Trips:
                     await run.api.call(node, "POST", f"/v1/executions/{id}/steps/{step}/resolve", body)
             for failure in cleanup.get("failures", ()):
                 if failure["dead_letter"]:
-                    await run.api.call(node, "POST", f"/v1/dead-letters/{failure['dead_letter']}/redrive", {})
+                    redrive = f"/v1/dead-letters/{failure['dead_letter']}/redrive"
+                    await run.api.call(node, "POST", redrive, {"resend_unknown": True})
             child = (cleanup.get("running") or {}).get("child")
             path = child and f"/v1/executions/{child}"
 

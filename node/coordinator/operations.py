@@ -47,6 +47,7 @@ class ResumeOperation(Struct, frozen=True, array_like=True, tag=2):
 
     by: str = ""
     reason: str = ""
+    resend_unknown: bool = False  # Consent to send in-doubt writes again that are not repeatable.
 
 
 class TerminateOperation(Struct, frozen=True, array_like=True, tag=3):
@@ -63,6 +64,7 @@ class RetryOperation(Struct, frozen=True, array_like=True, tag=4):
 
     by: str = ""
     reason: str = ""
+    resend_unknown: bool = False
 
 
 class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
@@ -73,6 +75,7 @@ class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
     value: BigValue = b"\xc0"
     by: str = ""
     reason: str = ""
+    resend_unknown: bool = False
 
 
 class ResolveOperation(Struct, frozen=True, array_like=True, tag=7):
@@ -110,6 +113,7 @@ class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     workflow: Plain | None = None  # A replacement definition.
     version: int | None = None  # another version of its workflow
     is_paused: bool = False
+    repeat_writes: bool = False  # Consent to repeat writes of the original under new idempotency keys.
 
     @property
     def needs_recording(self) -> bool:

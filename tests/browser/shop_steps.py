@@ -27,7 +27,7 @@ async def charge_card(order: Any = None, *, seconds: float = 0.15, ctx: StepCont
     await asyncio.sleep(seconds)
     if not card.endswith("29"):
         log.error("the bank says no: expired")
-        raise StepFailed(f"the card {card or '(none)'} has expired", code="card_expired")
+        raise StepFailed(f"the card {card or '(none)'} has expired", code="card_expired", no_effect=True)
     return {"charged": (order or {}).get("total", 0), "receipt": f"R-{ctx.idempotency_key[-6:]}"}
 
 

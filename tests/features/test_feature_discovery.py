@@ -26,7 +26,6 @@ DEPENDENTS = {
     "cost": ["optimizer"],
     "debugging": ["editor", "templates"],
     "editor": ["templates"],
-    "executions": ["dead_letters"],
     "importers": ["templates"],
     "partitions": ["backup"],
     "workflows": ["optimizer"],

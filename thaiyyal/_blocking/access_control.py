@@ -135,14 +135,22 @@ class SyncAccess(BlockingCalls):
         return self._wait(self._calls.rules(all_tenants=all_tenants, built_in=built_in, **options))
 
     def put_rules(
-        self, text: str, *, all_tenants: bool = False, if_revision: int | None = None, **options: Never
+        self,
+        text: str,
+        *,
+        all_tenants: bool = False,
+        if_revision: int | None = None,
+        remove_all: bool = False,
+        **options: Never,
     ) -> Mapping[str, Any]:
-        """Replace the access policy. An empty `text` removes it.
+        """Replace the access policy. A `text` without rules removes it, but only with `remove_all`.
 
         With `if_revision`, the policy is replaced only if that is its current revision.
         """
         return self._wait(
-            self._calls.put_rules(text, all_tenants=all_tenants, if_revision=if_revision, **options)
+            self._calls.put_rules(
+                text, all_tenants=all_tenants, if_revision=if_revision, remove_all=remove_all, **options
+            )
         )
 
     def plan_rules(self, text: str, *, days: float = 30.0, **options: Never) -> Mapping[str, Any]:

@@ -36,13 +36,26 @@ class SyncDeadLetters(BlockingCalls):
         """Return a dead letter, optionally with its step's `inputs`. Once handled, it fails with `not_found`."""
         return self._wait(self._calls.get(letter_id, inputs=inputs))
 
-    def redrive(self, letter_id: str, *, input: Any = _UNSET, **options: Never) -> Execution:
+    def redrive(
+        self,
+        letter_id: str,
+        *,
+        input: Any = _UNSET,
+        resend_unknown: bool = False,
+        repeat_writes: bool = False,
+        **options: Never,
+    ) -> Execution:
         """Retry the step of a dead letter with a fresh attempt count. `input` replaces the step's input.
 
-        An in-doubt write keeps its idempotency key, unless you edit the input. It may then take effect twice. The error
-        is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
+        An in-doubt write keeps its idempotency key, and needs `resend_unknown` unless it is repeatable. An edited input
+        gets a new key, and needs `repeat_writes` if a write may have taken effect. Without them, the error is
+        `consent_required`. It is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
         """
-        return self._wait(self._calls.redrive(letter_id, input=input, **options))
+        return self._wait(
+            self._calls.redrive(
+                letter_id, input=input, resend_unknown=resend_unknown, repeat_writes=repeat_writes, **options
+            )
+        )
 
     def resolve(self, letter_id: str, value: Any) -> Execution:
         """Continue the execution with `value` as the result of the failed step."""
@@ -53,10 +66,15 @@ class SyncDeadLetters(BlockingCalls):
         return self._wait(self._calls.purge(letter_id))
 
     def redrive_all(
-        self, *, all: bool = False, dry_run: bool = False, **options: Any
+        self, *, all: bool = False, dry_run: bool = False, resend_unknown: bool = False, **options: Any
     ) -> DeadLetterBulkResult:
-        """Redrive all dead letters that match now. Without a filter, `all` must be true."""
-        return self._wait(self._calls.redrive_all(all=all, dry_run=dry_run, **options))
+        """Redrive all dead letters that match now. Without a filter, `all` must be true.
+
+        If one of them needs `resend_unknown` (see `redrive`) and you do not pass it, none is redriven.
+        """
+        return self._wait(
+            self._calls.redrive_all(all=all, dry_run=dry_run, resend_unknown=resend_unknown, **options)
+        )
 
     def purge_all(self, *, all: bool = False, dry_run: bool = False, **options: Any) -> DeadLetterBulkResult:
         """Purge all dead letters that match now. Without a filter, `all` must be true."""

@@ -65,18 +65,27 @@ class SyncBreakpoints(BlockingCalls):
         input: Any = _UNSET,
         reason: str = "",
         by: str = "",
+        repeat_writes: bool = False,
         **options: Never,
     ) -> Execution:
         """Resume steps that are paused at a breakpoint.
 
         Without `step`, all paused steps resume. Without `path`, the step resumes in every paused loop iteration.
-        `input` replaces the input of a single step. A write then gets a new idempotency key, even if it is in doubt.
+        `input` replaces the input of a single step. A write then gets a new idempotency key. If it may have taken
+        effect, the call fails with `consent_required` unless you pass `repeat_writes`.
 
         This fails with `conflict` if nothing is paused or the input cannot be edited. The error message gives the
         reason.
         """
         return self._wait(
             self._calls.resume(
-                execution_id, step=step, path=path, input=input, reason=reason, by=by, **options
+                execution_id,
+                step=step,
+                path=path,
+                input=input,
+                reason=reason,
+                by=by,
+                repeat_writes=repeat_writes,
+                **options,
             )
         )

@@ -21,6 +21,7 @@ from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import computed, decode, decode_all
 from thaiyyal._transport.paging import get_pages, page_query
 from thaiyyal._transport.payloads import upload_if_large
@@ -124,14 +125,23 @@ class DeadLetterCalls:
         query = {"inputs": "1"} if inputs else {}
         return decode(DeadLetter, await self._connection.call("GET", _path(letter_id), query=query))
 
-    async def redrive(self, letter_id: str, *, input: Any = _UNSET) -> Execution:
+    async def redrive(
+        self,
+        letter_id: str,
+        *,
+        input: Any = _UNSET,
+        resend_unknown: bool = False,
+        repeat_writes: bool = False,
+    ) -> Execution:
         """Retry the step of a dead letter with a fresh attempt count. `input` replaces the step's input.
 
-        An in-doubt write keeps its idempotency key, unless you edit the input. It may then take effect twice. The error
-        is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
+        An in-doubt write keeps its idempotency key, and needs `resend_unknown` unless it is repeatable. An edited input
+        gets a new key, and needs `repeat_writes` if a write may have taken effect. Without them, the error is
+        `consent_required`. It is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
         """
-        body = None if input is _UNSET else {"input": await upload_if_large(self._connection, input)}
-        return await self._change(letter_id, "redrive", body)
+        body = {} if input is _UNSET else {"input": await upload_if_large(self._connection, input)}
+        body |= consent(resend_unknown=resend_unknown, repeat_writes=repeat_writes)
+        return await self._change(letter_id, "redrive", body or None)
 
     async def resolve(self, letter_id: str, value: Any) -> Execution:
         """Continue the execution with `value` as the result of the failed step."""
@@ -144,10 +154,15 @@ class DeadLetterCalls:
         return await self._change(letter_id, "purge", None)
 
     async def redrive_all(
-        self, *, all: bool = False, dry_run: bool = False, **filters: Any
+        self, *, all: bool = False, dry_run: bool = False, resend_unknown: bool = False, **filters: Any
     ) -> DeadLetterBulkResult:
-        """Redrive all dead letters that match now. Without a filter, `all` must be true."""
-        return await self._change_all("redrive", filters, all=all, dry_run=dry_run)
+        """Redrive all dead letters that match now. Without a filter, `all` must be true.
+
+        If one of them needs `resend_unknown` (see `redrive`) and you do not pass it, none is redriven.
+        """
+        return await self._change_all(
+            "redrive", filters | consent(resend_unknown=resend_unknown), all=all, dry_run=dry_run
+        )
 
     async def purge_all(
         self, *, all: bool = False, dry_run: bool = False, **filters: Any

@@ -13,6 +13,7 @@ import click
 
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
+from cli.common.consent import RESEND_UNKNOWN, resend_unknown_option, with_consent
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import (
@@ -27,7 +28,7 @@ from cli.common.options import (
 )
 from cli.common.read_options import why_option
 from cli.executions.batch_changes import change_each, report_unchanged
-from cli.executions.write_advice import redrive_warning, warn_first, write_lines
+from cli.executions.write_advice import write_lines
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import (
     age_text,
@@ -274,6 +275,7 @@ _dry_run_option = click.option(
 @filter_options
 @_all_option
 @_dry_run_option
+@resend_unknown_option
 @yes_option
 @change_request_options
 @node_option
@@ -283,6 +285,7 @@ def redrive_command(
     edited: str | None,
     everything: bool,
     dry_run: bool,
+    resend_unknown: bool,
     yes: bool,
     addresses: list[str],
     as_json: bool,
@@ -290,8 +293,10 @@ def redrive_command(
 ) -> None:
     """Retry the given dead letters, or all that match the filters.
 
-    The attempt count is reset. A write that is in doubt keeps its idempotency key, and a refused write gets a new one.
-    With --input, the key is always new, so the command warns first if a write may then take effect twice.
+    The attempt count is reset. A write that is in doubt keeps its idempotency key. Unless it is repeatable, you must
+    confirm that it is sent again, or pass --resend-unknown.
+
+    With --input, the key is always new. If a write may then take effect twice, you must confirm that, or pass --yes.
 
     \b
     Example:
@@ -304,19 +309,27 @@ def redrive_command(
         options["input"] = json_value(edited, "--input")
     _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
 
-    async def check(client: Client) -> str:
-        return redrive_warning(await client.dead_letters.get(letter_ids[0]))
+    def send(is_confirmed: bool) -> None:
+        given = {**options, "resend_unknown" if edited is None else "repeat_writes": is_confirmed}
+        _change_each(
+            addresses, letter_ids, lambda client, id: client.dead_letters.redrive(id, **given), as_json
+        )
 
     if edited is not None:
-        warn_first(addresses, check, yes=yes)
-    if letter_ids:
-        _change_each(
-            addresses, letter_ids, lambda client, id: client.dead_letters.redrive(id, **options), as_json
+        with_consent(send, yes)
+    elif letter_ids:
+        with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
+    else:
+        _change_all(
+            addresses,
+            "redrive",
+            filters,
+            everything=everything,
+            dry_run=dry_run,
+            yes=yes,
+            as_json=as_json,
+            resend_unknown=resend_unknown,
         )
-        return
-    _change_all(
-        addresses, "redrive", filters, everything=everything, dry_run=dry_run, yes=yes, as_json=as_json
-    )
 
 
 @command.command("resolve")
@@ -435,6 +448,7 @@ def _change_all(
     dry_run: bool,
     yes: bool,
     as_json: bool,
+    resend_unknown: bool = False,
 ) -> None:
     given = _active_filters(filters)
 
@@ -466,11 +480,14 @@ def _change_all(
         confirm(f"{action} {found.matched} dead letters?".capitalize(), yes)
         given["up_to"] = found.up_to
 
-        async def request(client: Client) -> DeadLetterBulkResult:
-            changed: DeadLetterBulkResult = await change(client)(all=everything, **given)
+        def send(is_confirmed: bool) -> DeadLetterBulkResult:
+            options = {**given, "resend_unknown": True} if is_confirmed else given
+            changed: DeadLetterBulkResult = call_node(
+                addresses, lambda client: change(client)(all=everything, **options)
+            )
             return changed
 
-        found = call_node(addresses, request)
+        found = with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
     if as_json:
         print_json({"matched": found.matched, "done": found.done, "up_to": found.up_to})
     else:

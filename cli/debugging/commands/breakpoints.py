@@ -6,7 +6,6 @@ execution with `thaiyyal-node debug inspect ID`.
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import click
@@ -14,6 +13,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option, yes_option
@@ -22,10 +22,9 @@ from cli.debugging.paused_steps import clock_text
 from cli.debugging.time_travel.formatting import caret_lines, escape_unprintable, format_step
 from cli.executions.batch_changes import by_option, reason_option, show_changed
 from cli.executions.forks import iteration_option
-from cli.executions.write_advice import breakpoint_warning, warn_first
 from cli.ui.output import note, out_console, print_json, print_table
 from thaiyyal.api.debugging.breakpoints import Breakpoint
-from thaiyyal.client import ApiError
+from thaiyyal.client import ApiError, Execution
 
 PARENT = "debug"
 
@@ -251,7 +250,8 @@ def continue_command(
 ) -> None:
     """Resume one or all of the paused steps of an execution.
 
-    With --input, a write gets a new idempotency key, so the command warns first if it may then take effect twice.
+    With --input, a write gets a new idempotency key. If it may then take effect twice, you must confirm that, or pass
+    --yes.
 
     \b
     Examples:
@@ -261,14 +261,22 @@ def continue_command(
     if path is not None and step is None:
         raise click.UsageError("--path needs a STEP")
     options: dict[str, Any] = {} if edited is None else {"input": json_value(edited, "--input")}
-    if edited is not None:
-        warn_first(addresses, partial(breakpoint_warning, execution_id, step, path), yes=yes)
-    execution = call_node(
-        addresses,
-        lambda client: client.breakpoints.resume(
-            execution_id, step=step, path=path, reason=reason, by=by, **options
-        ),
-    )
+
+    def send(is_confirmed: bool) -> Execution:
+        return call_node(
+            addresses,
+            lambda client: client.breakpoints.resume(
+                execution_id,
+                step=step,
+                path=path,
+                reason=reason,
+                by=by,
+                repeat_writes=is_confirmed,
+                **options,
+            ),
+        )
+
+    execution = with_consent(send, yes and edited is not None)
     show_changed([(execution.id, execution)], as_json=as_json)
 
 

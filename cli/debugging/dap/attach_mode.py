@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
 import click
 
+from cli.common.consent import CONSENT_REQUIRED
 from cli.debugging.dap import arguments as a
 from cli.debugging.dap import documents
 from cli.debugging.dap.adapter_defaults import AdapterDefaults
@@ -29,10 +29,9 @@ from cli.debugging.dap.leases import BreakpointLeases, BreakpointSpec, lease_s_m
 from cli.debugging.dap.paused_step import LiveFrame, PausedStepThread
 from cli.debugging.dap.variables import RESULT_SCOPE, IdRegistry, VariablePath, VariablePresenter, part_named
 from cli.debugging.time_travel.formatting import escape_unprintable
-from cli.executions.write_advice import breakpoint_warning
 from node.language.values import to_json
 from thaiyyal.api.debugging.breakpoints import PausedStep
-from thaiyyal.client import ApiError, ApprovalRequired, Client, ClientError, RetrySettings
+from thaiyyal.client import ApiError, ApprovalRequired, Client, RetrySettings
 
 POLL_INTERVAL_S: Final = 0.5
 _RETRY: Final = RetrySettings(total_max_s=12.0, delay_max_s=1.0, response_timeout_s=12.0)
@@ -314,11 +313,6 @@ class AttachMode:
             )
         )
         self._editor.write_console(f"{_name(paused)} gets the changed input when it is continued")
-        assert self._client is not None
-        held = paused.held
-        with suppress(ClientError):  # The request has already been answered.
-            if warning := await breakpoint_warning(held.execution_id, held.step, held.path, self._client):
-                self._editor.write_console(f"warning: {warning}", "important")
 
     async def _continue(self, request: DapRequest) -> None:
         """Resume a step. If the cluster rejects an edited input, the edit is dropped and the step stays paused."""
@@ -340,7 +334,11 @@ class AttachMode:
                 if not given or error.status not in (409, 413, 422):
                     raise
                 paused.edited = None
-                request.fail(f"{describe_error(error)} The step stays paused, with its previous input.")
+                text = f"{describe_error(error)} The step stays paused, with its previous input."
+                if error.code == CONSENT_REQUIRED:  # The protocol cannot ask for a confirmation.
+                    command = f"thaiyyal-node debug breakpoints continue {held.execution_id} {held.step}"
+                    text += f" To edit it anyway, run `{command} --input JSON --yes`."
+                request.fail(text)
             else:
                 request.succeed(allThreadsContinued=False)
                 self._end(thread)

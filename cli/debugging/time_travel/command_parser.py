@@ -97,6 +97,7 @@ class ResumeCommand:
     what: Literal["continue", "skip"]
     target: StepTarget | None
     value: str | None = None
+    yes: bool = False  # `--yes` confirms an input that may repeat a write.
 
     @property
     def option(self) -> str:
@@ -206,6 +207,7 @@ def field_of(of: str, name: str) -> str:
 
 def _parse_resume(bare: ResumeCommand, rest: str) -> ResumeCommand:
     """Parse the arguments of `continue` or `skip`. The value is the rest of the line, with optional shell quotes."""
+    rest, yes = re.subn(r"(?:^|\s)--yes$|(?:^|\s)--yes(?=\s+--input)", "", rest.strip(), count=1)
     found = re.fullmatch(r"(.*?)(?:(?:^|\s)(--[a-z]+)(?:[=\s](.*))?)?", rest, re.DOTALL)
     assert found is not None, "any text is a name"
     name, option, value = found[1].strip(), found[2], (found[3] or "").strip()
@@ -216,7 +218,7 @@ def _parse_resume(bare: ResumeCommand, rest: str) -> ResumeCommand:
     if len(value) > 1 and value[0] == value[-1] == "'":
         value = value[1:-1]
     return ResumeCommand(
-        bare.what, parse_step_target(name) if name else None, None if option is None else value
+        bare.what, parse_step_target(name) if name else None, None if option is None else value, bool(yes)
     )
 
 

@@ -12,7 +12,6 @@ from cli.debugging.time_travel import formatting
 from cli.debugging.time_travel.command_parser import DebugCommandError, ResumeCommand, StepTarget
 from cli.debugging.time_travel.navigation import DebuggerPosition
 from cli.debugging.time_travel.stepper import DebugReply, Stepper
-from cli.executions.write_advice import breakpoint_warning
 from cli.ui.output import abbreviate_list
 from thaiyyal.api.debugging.time_travel import ExecutionSnapshot
 from thaiyyal.client import Client
@@ -52,18 +51,6 @@ def value_argument(command: ResumeCommand) -> dict[str, Any]:
         return {}
     text = f"@{os.path.expanduser(command.value[1:])}" if command.value.startswith("@") else command.value
     return {command.option.removeprefix("--"): json_value(text, command.option)}
-
-
-async def edit_warning(client: Client, execution_id: str, command: ResumeCommand) -> str:
-    """Return the warning for `continue --input`, or "" if it cannot repeat a write. Raises `DebugCommandError`."""
-    paused = [
-        StepTarget(step.id, step.path)
-        for step in steps_at_breakpoints(await client.get(execution_id, steps=True))
-    ]
-    if not paused:
-        return ""
-    [one] = _select_steps(paused, command)
-    return await breakpoint_warning(execution_id, one.step, one.path, client)
 
 
 async def resume_or_skip(

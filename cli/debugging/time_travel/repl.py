@@ -19,6 +19,7 @@ import click
 
 from cli.approvals.change_request_output import next_steps_text, print_pending_approval
 from cli.common import exits
+from cli.common.consent import with_consent
 from cli.common.files import take_standard_input
 from cli.common.node_calls import FAIL_FAST, call_node
 from cli.debugging.time_travel import formatting, paused_steps
@@ -37,7 +38,6 @@ from cli.debugging.time_travel.command_parser import (
 from cli.debugging.time_travel.data_source import TimeTravelSource, query_source
 from cli.debugging.time_travel.stepper import DebugReply, Stepper
 from cli.executions.forks import ForkArguments, fork, fork_options
-from cli.executions.write_advice import warn_first
 from cli.ui.hints import with_node
 from cli.ui.output import note, print_json_line
 from node.language.loading.source import encoding_of
@@ -180,15 +180,15 @@ class DebugRepl:
         if isinstance(debug_command, ResumeCommand):
             self._require_cluster(debug_command.what)
             id, value = stepper.position.execution, paused_steps.value_argument(debug_command)
-            if "input" in value:
-                warn_first(
+
+            def send(is_confirmed: bool) -> DebugReply:
+                given = {**value, "repeat_writes": True} if is_confirmed and "input" in value else value
+                return call_node(
                     self._addresses,
-                    lambda client: paused_steps.edit_warning(client, id, debug_command),
-                    yes=False,
+                    lambda client: paused_steps.resume_or_skip(client, id, debug_command, given),
                 )
-            reply = call_node(
-                self._addresses, lambda client: paused_steps.resume_or_skip(client, id, debug_command, value)
-            )
+
+            reply = with_consent(send, debug_command.yes)
         elif debug_command == "out":
             reply = query_source(self._addresses, self._bundle, stepper.out)
         elif debug_command == "locals":

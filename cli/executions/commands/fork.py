@@ -2,8 +2,8 @@
 
 The fork reuses the results before STEP, or up to the event --at. Steps that ran in one task with STEP run again.
 
-The fork has its own idempotency keys, so a write that it repeats may take effect twice. The command warns about such
-writes first, and asks for confirmation on a terminal. The original execution does not change.
+The fork has its own idempotency keys, so a write that it repeats may take effect twice. You must confirm such a fork,
+or pass --yes. The original execution does not change.
 
 \b
 Examples:

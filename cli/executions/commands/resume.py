@@ -1,5 +1,7 @@
 """Resume paused executions.
 
+A step that its `pause` policy has stopped runs again, as in `executions retry`.
+
 \b
 Example:
   thaiyyal-node executions resume ID
@@ -12,4 +14,4 @@ from thaiyyal.client import Client
 
 PARENT = "executions"
 
-command = change_command(Client.resume)
+command = change_command(Client.resume, can_resend=True)

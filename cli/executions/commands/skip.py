@@ -1,6 +1,7 @@
 """Skip a waiting or failed step, and supply its result.
 
 The step does not run. Use this command to resolve an in-doubt write after you have confirmed that it took effect.
+A failed execution then continues as in `executions retry`.
 
 \b
 Example:
@@ -12,10 +13,12 @@ from __future__ import annotations
 import click
 
 from cli.common.approval_options import change_request_options
+from cli.common.consent import RESEND_UNKNOWN, resend_unknown_option, with_consent
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option, show_changed
+from thaiyyal.client import Execution
 
 PARENT = "executions"
 
@@ -25,6 +28,7 @@ PARENT = "executions"
 @click.argument("step")
 @click.option("--value", metavar="JSON|@FILE", default="null", help="Value to use as the step's result.")
 @click.option("--path", metavar="0,2", default="", help="Loop iteration, if the step is inside loops.")
+@resend_unknown_option
 @reason_option
 @by_option
 @change_request_options
@@ -35,6 +39,7 @@ def command(
     step: str,
     value: str,
     path: str,
+    resend_unknown: bool,
     reason: str,
     by: str,
     addresses: list[str],
@@ -45,8 +50,14 @@ def command(
         indexes = [int(part) for part in path.split(",") if part]
     except ValueError:
         raise click.BadParameter(f"{path!r} is not a list of numbers", param_hint="--path") from None
-    execution = call_node(
-        addresses,
-        lambda client: client.skip(execution_id, step, result, path=indexes, reason=reason, by=by),
-    )
+
+    def send(is_confirmed: bool) -> Execution:
+        return call_node(
+            addresses,
+            lambda client: client.skip(
+                execution_id, step, result, path=indexes, reason=reason, by=by, resend_unknown=is_confirmed
+            ),
+        )
+
+    execution = with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
     show_changed([(execution.id, execution)], as_json=as_json)

@@ -46,8 +46,22 @@ InputsObject = Annotated[
 ]
 
 
+ResendUnknown = Annotated[
+    bool,
+    Meta(
+        description="Consent to send in-doubt writes that are not repeatable again, with the same idempotency keys."
+    ),
+]
+RepeatWrites = Annotated[
+    bool,
+    Meta(
+        description="Consent to repeat writes under new idempotency keys, so that they may take effect twice."
+    ),
+]
+
+
 class OperationBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of `POST /v1/executions/{id}/pause`, `/resume` and `/terminate`.
+    """The body of `POST /v1/executions/{id}/pause` and `/terminate`.
 
     The history records `reason` with the caller's login, and records `by` as `claimed_by`. Requests with the same `key`
     (or `Idempotency-Key` header) perform the operation only once.

@@ -64,6 +64,12 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         "The execution was compensated",
         "Start it again from its first step, with the command in the error or with `POST /v1/executions/{id}/fork`.",
     ),
+    "consent_required": ProblemKind(
+        409,
+        "The request needs explicit consent",
+        "Nothing was changed. If you accept the effect that the error describes, send the request again with the field "
+        "in `problems` set to true: `resend_unknown`, `repeat_writes` or `remove_all`.",
+    ),
     "not_recorded": ProblemKind(
         409,
         "The event is not recorded",

@@ -12,7 +12,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from node.api.call import Call
 from node.api.change_requests.body_classification import execution_field_classifier
 from node.api.openapi.schema import VALIDATED_UPDATE_PROBLEMS
-from node.api.requests.bodies import AnyValue, encode_raw_json
+from node.api.requests.bodies import AnyValue, RepeatWrites, ResendUnknown, encode_raw_json
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.requests.short_ids import execution_named
 from node.api.responses.json_types import render
@@ -60,6 +60,8 @@ class RedriveBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/dead-letters/{id}/redrive`. `input` replaces the step's original input."""
 
     input: AnyValue | UnsetType = UNSET
+    resend_unknown: ResendUnknown = False
+    repeat_writes: RepeatWrites = False
 
 
 class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -69,7 +71,7 @@ class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of `POST /v1/dead-letters:redrive` and `:purge`.
+    """The body of `POST /v1/dead-letters:purge`.
 
     It selects the dead letters that match every given field. To select all without a filter, set `all`.
     """
@@ -87,6 +89,15 @@ class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
     up_to: Annotated[str, Meta(pattern=r"^dl-[0-9]{1,18}$(?!\n)")] | None = None
     all: bool = False
     dry_run: bool = False
+
+
+class RedriveLettersBody(LettersBody, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/dead-letters:redrive`.
+
+    It selects the dead letters that match every given field. To select all without a filter, set `all`.
+    """
+
+    resend_unknown: ResendUnknown = False
 
 
 # --- reading ---------------------------------------------------------------------------------------------
@@ -226,11 +237,20 @@ async def _execution(call: Call) -> str:
 async def redrive(call: Call, body: RedriveBody) -> AnyReply:
     """Run the step again, optionally with an edited input.
 
-    A write that is in doubt keeps its idempotency key. A refused write, or an edited input, gets a new key. The
-    response is 409 if the input cannot be edited, or if a loop could repeat its writes.
+    A write that is in doubt keeps its idempotency key, and needs `resend_unknown` unless it is repeatable. An edited
+    input gets a new key, and needs `repeat_writes` if a write may have taken effect. Without them, the response is 409
+    with the code `consent_required`. It is also 409 if the input cannot be edited, or if a loop could repeat its
+    writes.
     """
     value = None if body.input is UNSET else encode_raw_json(bytes(body.input), "input")
-    view = await change_one(call.call_leader, _id(call), "redrive", value)
+    view = await change_one(
+        call.call_leader,
+        _id(call),
+        "redrive",
+        value,
+        resend_unknown=body.resend_unknown,
+        repeat_writes=body.repeat_writes,
+    )
     return execution_reply(view)
 
 
@@ -280,12 +300,13 @@ async def purge(call: Call) -> AnyReply:
     resource=CHECKED_ON_LOOKUP,
     row="dead_letters",
 )
-async def redrive_all(call: Call, body: LettersBody) -> DeadLetterBulkResult:
+async def redrive_all(call: Call, body: RedriveLettersBody) -> DeadLetterBulkResult:
     """Redrive all matching dead letters. With `dry_run`, return only their count and a sample.
 
-    Dead letters that are created after the request starts are not affected.
+    Dead letters that are created after the request starts are not affected. If any match would send an in-doubt write
+    that is not repeatable, none is redriven and the code is `consent_required`, unless `resend_unknown` is set.
     """
-    return await _change_all(call, body, "redrive")
+    return await _change_all(call, body, "redrive", resend_unknown=body.resend_unknown)
 
 
 @Route(
@@ -305,11 +326,19 @@ async def purge_all(call: Call, body: LettersBody) -> DeadLetterBulkResult:
     return await _change_all(call, body, "purge")
 
 
-async def _change_all(call: Call, body: LettersBody, action: BulkAction) -> DeadLetterBulkResult:
-    if body == LettersBody(up_to=body.up_to):  # no other field is set
+async def _change_all(
+    call: Call, body: LettersBody, action: BulkAction, *, resend_unknown: bool = False
+) -> DeadLetterBulkResult:
+    if from_fields(LettersBody, body) == LettersBody(up_to=body.up_to):  # no other field is set
         message = "specify at least one filter, or set `all` to true"
         raise ApiError("missing_field", message, problems=[Problem("all", message)])
-    return await change_all(call.call_leader, action, await _build_filter(call, body), dry_run=body.dry_run)
+    return await change_all(
+        call.call_leader,
+        action,
+        await _build_filter(call, body),
+        dry_run=body.dry_run,
+        resend_unknown=resend_unknown,
+    )
 
 
 async def _build_filter(call: Call, given: FilterParameters | LettersBody) -> DeadLetterFilter:

@@ -14,6 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from node.api.shared.writes.repeated import check_edited_input
+from node.api.shared.writes.report import report_writes
+from node.api.shared.writes.resent import InDoubtCheck
 from node.caller import masked_reads
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
 from node.coordinator.interface.commands import CHANGED, Wrapped, as_intervention
@@ -38,7 +41,6 @@ from node.features.dead_letters.views import (
     dead_letter_view,
     matches,
 )
-from node.features.executions.explanations.write_report import report_writes
 from node.pages import Page
 from node.tenants import may_see
 from node.values.fields import BigValue
@@ -175,6 +177,8 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
     id: str
     execution_id: str
     value: BigValue | None = None
+    resend_unknown: bool = False
+    repeat_writes: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         try:
@@ -199,12 +203,16 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             if isinstance(step, int) and step >= 0:
                 value = await leader.replacements.prepare_replacement_result(x, program, step, value)
         if self.action == "redrive" and value is None:
+            if not self.resend_unknown:
+                await InDoubtCheck(leader).redrive([dead_letter])
             await leader.commands.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
             return
         leader.authorizer.check_intervention(dead_letter.workflow_id)
         command: Wrapped
         about = f"execution {dead_letter.execution_id}, step {dead_letter.step}"
         if self.action == "redrive":
+            if not self.repeat_writes:
+                await _check_edit(leader, _find(leader, self.id))
             command, about = (
                 c.RedriveDeadLettersCommand([dead_letter.number], value),
                 f"{CHANGED}input: {about}",
@@ -241,6 +249,7 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
     filter: DeadLetterFilter
     after: int
     count_max: int = CHUNK_SIZE
+    resend_unknown: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DeadLetterChunkResult:
         numbers = sorted(leader.state.deadletters.letters)
@@ -274,6 +283,8 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
             if len(chosen) >= min(self.count_max, CHUNK_SIZE):
                 after = dead_letter.number
                 break
+        if self.action == "redrive" and not self.resend_unknown:
+            await InDoubtCheck(leader).redrive(await self._to_check(leader, chosen))
         done = 0
         for start in range(0, len(chosen), _CHANGED_PER_COMMAND):
             batch = chosen[start : start + _CHANGED_PER_COMMAND]
@@ -282,6 +293,13 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
             except NotFound:  # The command's only dead letter is already gone.
                 continue
         return DeadLetterChunkResult(done, after)
+
+    async def _to_check(self, leader: Coordinator, chosen: list[int]) -> list[DeadLetter]:
+        """Return the dead letters of this chunk. The first chunk checks all, so that a refusal changes nothing."""
+        if not self.after:
+            return [dead_letter async for dead_letter in _matching(leader, self.filter)][::-1]
+        dead_letters = leader.state.deadletters.letters
+        return [dead_letters[number] for number in chosen if number in dead_letters]
 
     def _command(self, leader: Coordinator, numbers: list[int]) -> c.Command:
         if self.action == "redrive":
@@ -297,10 +315,17 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
 
 
 async def change_one(
-    call_leader: LeaderCaller, id: str, action: DeadLetterAction, value: bytes | None = None
+    call_leader: LeaderCaller,
+    id: str,
+    action: DeadLetterAction,
+    value: bytes | None = None,
+    *,
+    resend_unknown: bool = False,
+    repeat_writes: bool = False,
 ) -> ExecutionView:
     """Change one dead letter, and return once the change is durable. See `ChangeDeadLetter`."""
-    return await call_leader(ChangeDeadLetter(action, id, await execution_of(call_leader, id), value))
+    execution_id = await execution_of(call_leader, id)
+    return await call_leader(ChangeDeadLetter(action, id, execution_id, value, resend_unknown, repeat_writes))
 
 
 async def execution_of(call_leader: LeaderCaller, id: str) -> str:
@@ -310,7 +335,12 @@ async def execution_of(call_leader: LeaderCaller, id: str) -> str:
 
 
 async def change_all(
-    call_leader: LeaderCaller, action: BulkAction, filter: DeadLetterFilter, *, dry_run: bool = False
+    call_leader: LeaderCaller,
+    action: BulkAction,
+    filter: DeadLetterFilter,
+    *,
+    dry_run: bool = False,
+    resend_unknown: bool = False,
 ) -> DeadLetterBulkResult:
     """Redrive or purge all matching dead letters in chunks.
 
@@ -323,7 +353,7 @@ async def change_all(
     done = 0
     after: int | None = 0
     while after is not None:
-        chunk = await call_leader(ChangeDeadLetterChunk(action, filter, after))
+        chunk = await call_leader(ChangeDeadLetterChunk(action, filter, after, resend_unknown=resend_unknown))
         done, after = done + chunk.done, chunk.after
     return replace(preview, done=done, dry_run=False)
 
@@ -379,6 +409,15 @@ def _check_loop_can_redrive(leader: Coordinator, dead_letter: DeadLetter) -> Non
         is_redriven = belongs_to(program, dead_letter.segment, dead_letter.path)
         if problem := why_writes_would_repeat(leader.state, x, program, is_redriven):
             raise Conflict(f"{letter_id(dead_letter.number)} was not redriven: {problem}")
+
+
+async def _check_edit(leader: Coordinator, dead_letter: DeadLetter) -> None:
+    x = leader.state.executions[dead_letter.execution_id]
+    program = leader.state.definitions[x.plan].program
+    if not isinstance(
+        program.editable_input_source(dead_letter.segment), str
+    ):  # Else the command refuses it.
+        await check_edited_input(leader, x, program, dead_letter.segment, dead_letter.path)
 
 
 def _check_value(action: DeadLetterAction, value: bytes, bytes_max: int) -> None:

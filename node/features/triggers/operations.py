@@ -94,7 +94,13 @@ def webhook_url(call: Call, view: ScheduleView) -> str | None:
 
 
 async def start_manual_run(
-    call: Call, key: str | None, delivery: str | None, time: float | None = None, time_text: str = ""
+    call: Call,
+    key: str | None,
+    delivery: str | None,
+    time: float | None = None,
+    time_text: str = "",
+    *,
+    repeat_writes: bool = False,
 ) -> AnyReply:
     """Start a run of the schedule that the request's path names, for a time or with a stored delivery."""
     tenant, name = call.caller.tenant, call.parameters["name"]
@@ -116,7 +122,7 @@ async def start_manual_run(
             time=plan.time,
             since=plan.since,
             claim=RunClaim(None, None, call.caller.subject, delivery or ""),
-            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, delivery)))
+            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, delivery, not repeat_writes)))
             if delivery is not None
             else None,
             declared=plan.declared,

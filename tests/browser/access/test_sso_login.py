@@ -166,7 +166,7 @@ def wants_fresh(company: tuple[NodeProcess, str]) -> Iterator[None]:
             f'@id("fresh") forbid (principal, action == Action::"access:manage", resource) {old};'
         )
         yield
-        client.access.put_rules("")
+        client.access.put_rules("", remove_all=True)
 
 
 @pytest.mark.usefixtures("wants_fresh")

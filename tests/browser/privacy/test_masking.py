@@ -158,7 +158,9 @@ def test_show_also_unmasks_lists_the_waiting_banner_and_change_requests(page, ad
     admin.send("PUT", "/v1/access/rules", {"text": rule + only})
     waiting = till.start("held", inputs)["request"]
     unbound = Person(admin.node).post("/v1/access/tokens:recover")["text"]  # its calls need no approval
-    admin.but(Authorization=f"Bearer {unbound}").send("PUT", "/v1/access/rules", {"text": ""})
+    admin.but(Authorization=f"Bearer {unbound}").send(
+        "PUT", "/v1/access/rules", {"text": "", "remove_all": True}
+    )
     page.goto(f"/#/approvals/{waiting}")
     show(page)
     expect(page.get_by_role("region", name="body")).to_contain_text(IBAN)

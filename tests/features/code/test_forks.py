@@ -68,6 +68,14 @@ async def flaky(ctx):
 async def doubt(ctx):
     await ctx.call(send, "lost")
 
+@step_type("send_safely", repeatable=True)
+async def send_safely(ctx):
+    raise StepFailed("no response", code="outcome_unknown", retryable=False)
+
+@workflow
+async def safe_doubt(ctx):
+    await ctx.with_policy(retry={"non_retryable": ["outcome_unknown"]}).call(send_safely)
+
 @workflow
 async def waits(ctx, seconds: float):
     try:
@@ -128,7 +136,7 @@ def ended(client, id):
 
 
 def forked(client, id, step=None, **how):
-    return ended(client, client.fork(id, step, **how).id)
+    return ended(client, client.fork(id, step, repeat_writes=True, **how).id)
 
 
 def refusal(client, id, step=None, **how):
@@ -231,7 +239,7 @@ def test_a_dry_run_names_an_in_doubt_write(client):
 
 def test_a_fork_compensates_only_its_own_writes_and_reuses_no_compensated_one(client):
     def undone(step, **how):
-        fork = client.fork(id, step, **how).id
+        fork = client.fork(id, step, repeat_writes=True, **how).id
         client.signal(fork, "go", "fail")
         ended(client, fork)
         return [each.step for each in client.history(fork) if each.type == "compensation_completed"]
@@ -281,7 +289,7 @@ def test_a_fork_cannot_start_in_the_cleanup_after_a_cancellation(client):
     ended(client, id)
     assert "cleanup" in refusal(client, id, "send")
     assert "cleanup" in refusal(client, id, at=len(client.history(id)))
-    fork = client.fork(id, "go").id
+    fork = client.fork(id, "go", repeat_writes=True).id
     client.signal(fork, "go")
     assert ended(client, fork).status == "completed"
 
@@ -312,3 +320,15 @@ def test_a_fork_can_have_the_inputs_of_another_person_until_the_original_is_eras
     client.erasure.erase("ann@example.org", why="test", shared=True)
     eventually(lambda: client.stack(id).problem, what="the erasure", timeout_s=30)
     assert "erased" in refusal(client, id, "send")
+
+
+def test_a_call_is_sent_again_only_with_consent_or_if_it_is_repeatable(client):
+    unsure, safe = (ended(client, client.start(workflow_id=name).id) for name in ("doubt", "safe_doubt"))
+    for call in (lambda: client.retry(unsure.id), lambda: client.fork(unsure.id, "send")):
+        with pytest.raises(ApiError, match=r"consent_required: .*send\[0\]"):
+            call()
+    assert safe.error.code == "outcome_unknown"
+    for id in (client.retry(unsure.id, resend_unknown=True).id, client.retry(safe.id).id):
+        assert "execution_retried" in [each.type for each in client.history(ended(client, id).id)]
+    with pytest.raises(ApiError, match="consent_required"):  # A new key defeats the service's deduplication.
+        client.fork(safe.id, "send_safely")

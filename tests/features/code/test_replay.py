@@ -72,7 +72,7 @@ def bundles(tmp_path_factory):
         deploy(client, SHOP)
         ids = {"completed": client.run(workflow_id="order", inputs={"items": ITEMS}).id}
         ids["failed"] = client.start(workflow_id="order", inputs={"items": ITEMS, "fails": True}).id
-        ids["forked"] = client.fork(ids["completed"], "charge").id
+        ids["forked"] = client.fork(ids["completed"], "charge", repeat_writes=True).id
         for name, id in ids.items():
             eventually(lambda id=id: client.get(id).is_terminal, what=name)
             (folder / f"{name}.tnx").write_bytes(client.debug_bundle(id, values=["*"]))

@@ -145,7 +145,7 @@ def test_a_tenant_sees_its_own_lines_as_policies_allow_but_no_idle_cost_or_price
             assert found["total"]["meters"] == "0.005502000"
         assert {row["ResourceName"] for row in rows_in(viewer.ask("/v1/cost/export"))} == {"order"}
     finally:
-        admin.ask("/v1/access/rules", {"text": ""}, "PUT")
+        admin.ask("/v1/access/rules", {"text": "", "remove_all": True}, "PUT")
 
 
 def test_selecting_a_tenant_hides_the_lines_of_other_tenants(served, monkeypatch):

@@ -1,68 +1,13 @@
-"""The CLI reports in-doubt writes, and warns before it sends a write again under a new idempotency key."""
+"""The CLI reports in-doubt writes, and asks before it sends a write again."""
 
 import json
-from dataclasses import dataclass
 
 import pytest
 
-from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
-from tests.support.rigs.classified_data import flow, node_options, step
-from tests.support.servers.ledger import Behaviour, Ledger, ledger
+from tests.features.dead_letters.shop import DEAD_LETTER, PRICE
+from tests.support.rigs.classified_data import flow, step
 from tests.waiting import eventually
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal.client import SyncClient
-
-DEAD_LETTER = {"policy": {"on_exhausted": "dead_letter"}}
-PRICE = step("price", "expression", expression="{n: 1}")
-
-
-@dataclass
-class Shop:
-    node: EmbeddedNode
-    client: SyncClient
-    sink: Ledger
-
-    def pay(self, name, status, beside=None, body="{{ input }}"):
-        """Return a write whose first request gets this status."""
-        return step("pay", "http", beside, method="POST", url=self.sink.url(f"{name}-{status}"), body=body)
-
-    def order(self, name, status, beside=None):
-        return flow(PRICE, self.pay(name, status, beside), edges="price>pay")
-
-    def parent(self, name, child, beside=None, **more):
-        self.client.register_workflow(child, workflow_id=name)
-        return flow(PRICE, step("call", "sub_workflow", beside, workflow_id=name), edges="price>call", **more)
-
-    def failed(self, workflow):
-        return self.client.wait(self.client.start(workflow).id, timeout_s=30).id
-
-    def letter(self, workflow):
-        id = self.client.start(workflow).id
-        return eventually(
-            lambda: self.client.dead_letters.list(execution=id)[0], what="a dead letter", every_s=0.01
-        )[0]
-
-    def keys(self, name):
-        return [each.key for each in self.sink.attempts if each.name.startswith(f"{name}-")]
-
-    def cli(self, *words, status=0, stdin=""):
-        done = run_cli(*words, node=self.node, stdin=stdin)
-        assert done.returncode == status, done.stderr
-        return done
-
-
-@pytest.fixture(scope="module")
-def shop(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("advice")
-    with (
-        ledger() as sink,
-        embedded_node(folder / "n", *node_options(folder)) as node,
-        node.client() as client,
-    ):
-        sink.behave = lambda each: Behaviour(
-            status=200 if sink.of(each.name) else int(each.name[-3:]), hangs=each.name.startswith("slow")
-        )
-        yield Shop(node, client, sink)
 
 
 def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
@@ -71,13 +16,14 @@ def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
     child_id, out = key.partition(":")[0], shop.cli("why", id).stdout
     assert (out.count(key), f"skip {child_id} pay --value" in out) == (2, True)
     assert f"why {child_id}" in shop.cli("get", child_id).stderr
-    retried = shop.cli("retry", id, "--json")
-    assert (child_id in retried.stderr, json.loads(retried.stdout)[0]["id"]) == (True, id)
+    refused = shop.cli("retry", id, status=2).stderr
+    assert (f"skip {child_id} pay --value" in refused, "--resend-unknown" in refused) == (True, True)
+    assert json.loads(shop.cli("retry", id, "--json", "--resend-unknown").stdout)[0]["id"] == id
     assert (shop.client.wait(id, timeout_s=30).status, shop.keys("child")) == ("completed", [key, key])
 
 
 @pytest.mark.parametrize(("status", "is_in_doubt"), [(504, True), (402, False)])
-def test_a_dead_letter_shows_its_keys_and_an_edit_warns_if_it_is_in_doubt(shop, status, is_in_doubt):
+def test_a_dead_letter_shows_its_keys_and_an_edit_needs_consent_if_it_is_in_doubt(shop, status, is_in_doubt):
     dead_letter = shop.letter(shop.order(f"letter{status}", status, DEAD_LETTER))
     key = f"{dead_letter.execution_id}:pay"
     [write] = shop.client.dead_letters.get(dead_letter.id).writes
@@ -91,10 +37,10 @@ def test_a_dead_letter_shows_its_keys_and_an_edit_warns_if_it_is_in_doubt(shop, 
         True,
     )
     assert f"resolve {dead_letter.id}" in shop.cli("why", dead_letter.execution_id).stdout
-    assert bool(shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}").stderr) == is_in_doubt
+    shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}", status=2 if is_in_doubt else 0)
 
 
-def test_an_edit_that_replaces_a_child_warns_although_its_write_has_succeeded(shop):
+def test_an_edit_that_replaces_a_child_needs_consent_although_its_write_has_succeeded(shop):
     child = flow(
         shop.pay("replaced", 200, body={"n": 1}),
         step("bad", "expression", expression="1 / 0"),
@@ -102,16 +48,18 @@ def test_an_edit_that_replaces_a_child_warns_although_its_write_has_succeeded(sh
     )
     dead_letter = shop.letter(shop.parent("replaced", child, DEAD_LETTER))
     assert not dead_letter.in_doubt
-    assert "call" in shop.cli("dead-letters", "redrive", dead_letter.id, "--input", "{}").stderr
+    words = "dead-letters", "redrive", dead_letter.id, "--input", "{}"
+    assert "pay in child" in shop.cli(*words, "--resend-unknown", status=2).stderr
+    shop.cli(*words, "--yes")
 
 
-def test_a_fork_warns_about_the_write_that_terminate_interrupted_in_a_child(shop):
+def test_a_fork_names_the_write_that_terminate_interrupted_in_a_child(shop):
     id = shop.client.start(shop.parent("slow", shop.order("slow", 200))).id
     [key] = eventually(lambda: shop.keys("slow"), what="the write", every_s=0.01)
     assert key.partition(":")[0] in shop.cli("terminate", id).stderr
     [write] = shop.client.fork(id, "price", dry_run=True).writes_again
     assert (write.step, write.in_doubt) == ("call", True)
-    assert "call" in shop.cli("fork", id, "price", "--paused").stderr
+    assert "pay in child" in shop.cli("fork", id, "price", "--paused", status=2).stderr
 
 
 def test_on_a_terminal_a_fork_that_repeats_a_write_needs_confirmation(shop, monkeypatch):
@@ -122,18 +70,22 @@ def test_on_a_terminal_a_fork_that_repeats_a_write_needs_confirmation(shop, monk
     assert shop.cli("fork", id, "price").stderr == ""
     assert id not in shop.cli("fork", id, "pay", stdin="n\n", status=1).stdout
     assert len(shop.keys("asked")) == 1
-    assert "pay" in shop.cli("fork", id, "pay", "--paused", "--yes").stderr
+    assert "--yes" in shop.cli("fork", id, "pay", "--json", stdin="y\n", status=2).stderr
+    assert "pay" in shop.cli("fork", id, "pay", stdin="y\n").stderr
+    eventually(lambda: len(set(shop.keys("asked"))) == 2, what="the second write", every_s=0.01)
 
 
 @pytest.mark.parametrize("name", ["pay", "call"])
-def test_an_input_edited_at_a_breakpoint_warns_and_gets_a_new_key(shop, name):
+def test_an_input_edited_at_a_breakpoint_needs_consent_and_gets_a_new_key(shop, name):
     order = shop.order(f"edit{name}", 504)
     shop.client.register_workflow(order if name == "pay" else shop.parent("inner", order), workflow_id=name)
     id = shop.client.wait(shop.client.start(workflow_id=name).id, timeout_s=30).id
     point = shop.client.breakpoints.add(name, name)
-    shop.client.retry(id)
+    shop.client.retry(id, resend_unknown=True)
     eventually(lambda: shop.client.breakpoints.get(point.id).held, what="the breakpoint", every_s=0.01)
-    assert name in shop.cli("breakpoints", "continue", id, "--input", '{"n": 2}').stderr
+    words = "breakpoints", "continue", id, "--input", '{"n": 2}'
+    assert "(in doubt)" in shop.cli(*words, status=2).stderr
+    shop.cli(*words, "--yes")
     assert shop.client.wait(id, timeout_s=30).status == "completed"
     first, second = shop.keys(f"edit{name}")
     assert first != second
@@ -163,5 +115,5 @@ def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monk
         ("dead-letters", "show", dead_letter.id),
     ):
         shop.cli(*words)
-    assert "pay" in shop.cli("fork", id, "price", "--paused").stderr
+    assert "pay" in shop.cli("fork", id, "price", "--paused", status=2).stderr
     assert shop.cli("terminate", id).stderr == ""

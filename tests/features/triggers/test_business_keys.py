@@ -214,7 +214,7 @@ def test_the_owner_of_a_trigger_must_be_allowed_to_signal(cluster: Cluster) -> N
     )
     rules = at_leader(cluster, "GET", "/v1/access/rules").json()["text"]
     text = rules.replace("executions:start", "executions:operate").replace('"x"', f'"{flow}"')
-    assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text}).status == 200
+    assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}).status == 200
     assert call(url, {"order": "1"}).status == 503
     assert at_leader(cluster, "PUT", f"/v1/webhooks/{flow}-2", body, token).status == 403
 

@@ -136,6 +136,6 @@ def test_a_denied_start_with_pauses_and_a_restart_loses_no_message(server, clust
     restart(cluster, name)
     with cluster.client() as client:
         wait_for(client, "denied", state="failing", messages=0)
-        client.access.put_rules("")
+        client.access.put_rules("", remove_all=True)
         wait_for(client, "denied", state="reading", behind=0)
         assert results(client, "denied") == list(range(5))

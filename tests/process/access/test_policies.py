@@ -165,7 +165,7 @@ def test_a_temporary_grant_is_requested_approved_by_an_admin_and_expires_on_all_
 def test_an_admin_cannot_remove_an_approval_policy_alone(cluster: Cluster, issuer: Issuer) -> None:
     admin = Person(issuer, "ada", "admins")
     node = cluster.leader()
-    status, waits = admin.ask(node, "PUT", "/v1/access/rules", {"text": ""})
+    status, waits = admin.ask(node, "PUT", "/v1/access/rules", {"text": "", "remove_all": True})
     assert (status, waits["waits_for"]) == (202, ["1 of finance"])
     made = admin.ask(node, "POST", "/v1/access/tokens", {"name": "fay", "role": "admin"})[1]
     other = Person(issuer, "ada")
@@ -214,5 +214,7 @@ def test_a_user_with_access_to_the_data_directory_can_recover_from_a_policy_lock
     assert recovered.ask(node, "PUT", "/v1/access/rules", {"text": RULES})[0] == 200
     [record] = recovered.ask(node, "GET", "/v1/audit?action=putRules&limit=1")[1]["records"]
     assert record["how"] == "recovery"
-    assert recovered.ask(node, "PUT", "/v1/access/rules", {"text": ""})[0] == 200, "no rule binds it"
+    assert recovered.ask(node, "PUT", "/v1/access/rules", {"text": "", "remove_all": True})[0] == 200, (
+        "no rule binds it"
+    )
     assert recovered.ask(node, "PUT", "/v1/access/rules", {"text": RULES})[0] == 200

@@ -259,7 +259,7 @@ def body_of(route: Route, about: WorkflowResources) -> Any:
 
 
 def rules(admin: Caller, text: str) -> None:
-    answer = admin.ask("PUT", "/v1/access/rules", {"text": text})
+    answer = admin.ask("PUT", "/v1/access/rules", {"text": text, "remove_all": not text})
     assert answer.status == 200, answer.text
 
 
@@ -566,9 +566,12 @@ def test_a_policy_that_needs_sso_is_rejected_without_sso(served: NodeProcess, ad
     body = {"id": "held", "workflow": {"language": 2, "nodes": []}}
     waits = Caller(served, "author").ask("POST", "/v1/workflows", body).json()
     assert admin.ask("POST", f"/v1/decisions/{waits['request']}/agree").json()["status"] == "done"
-    assert admin.ask("PUT", "/v1/access/rules", {"text": ""}).json()["code"] == "nobody_could_agree"
+    assert (
+        admin.ask("PUT", "/v1/access/rules", {"text": "", "remove_all": True}).json()["code"]
+        == "nobody_could_agree"
+    )
     recovered = served.request("POST", "/v1/access/tokens:recover")["text"]
-    lifts = Request(served.address + "/v1/access/rules", data=b'{"text":""}', method="PUT")
+    lifts = Request(served.address + "/v1/access/rules", data=b'{"text":"","remove_all":true}', method="PUT")
     lifts.add_header("Authorization", f"Bearer {recovered}")
     lifts.add_header("X-Thaiyyal-Tenant", TENANT)
     with urlopen(lifts, timeout=30) as answer:

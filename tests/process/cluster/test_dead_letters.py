@@ -105,7 +105,9 @@ def test_dead_letters_survive_a_failover_and_are_redriven_once_across_another(
 
     def redrive() -> None:
         with cluster.client(total_max_s=120.0) as client:
-            changes.append(client.dead_letters.redrive_all(workflow="shop", code="ledger"))
+            changes.append(
+                client.dead_letters.redrive_all(workflow="shop", code="ledger", resend_unknown=True)
+            )
 
     # The client falls back to the surviving nodes.
     second = cluster.leader().data_dir.name
@@ -160,7 +162,7 @@ def test_the_command_edits_redrives_and_purges(cluster: Cluster, sink: Ledger, t
     letters = json.loads(listed.stdout)["dead_letters"]
     assert len(letters) == 3
     edited = letters[0]
-    done = run_cli("dead-letters", "redrive", edited["id"], "--input", '{"n": 70}', node=via)
+    done = run_cli("dead-letters", "redrive", edited["id"], "--input", '{"n": 70}', "--yes", node=via)
     assert done.returncode == 0, done.stderr
     with cluster.client() as client:
         view = client.wait(edited["execution_id"], timeout_s=30)

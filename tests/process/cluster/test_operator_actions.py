@@ -117,7 +117,7 @@ def test_failed_executions_are_retried_once_while_the_leader_is_killed(
         assert {client.wait(id, timeout_s=60).status for id in begun} == {"failed"}
         sink.behave = lambda attempt: Behaviour()
         for number, id in enumerate(begun):
-            client.retry(id, by="ann")
+            client.retry(id, by="ann", resend_unknown=True)
             if number == COUNT // 2:
                 kill(cluster, name := cluster.leader().data_dir.name)
         for id, n in begun.items():
@@ -127,7 +127,7 @@ def test_failed_executions_are_retried_once_while_the_leader_is_killed(
             if ended.status == "failed":
                 assert ended.error is not None
                 assert ended.error.code == "outcome_unknown"
-                client.retry(id, by="ann", reason="the ledger was looked at")
+                client.retry(id, by="ann", reason="the ledger was looked at", resend_unknown=True)
                 ended = client.wait(id, timeout_s=60)
                 retries = 2
             assert ended.final_output == n * 2

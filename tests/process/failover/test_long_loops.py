@@ -74,7 +74,7 @@ def test_a_node_dies_in_the_middle_and_each_write_is_done_once(cluster: Cluster,
             nonlocal retries
             status = client.get(id).status
             if status == "failed":
-                client.retry(id, reason="a machine died")
+                client.retry(id, reason="a machine died", resend_unknown=True)
                 retries += 1
             return status == "completed"
 

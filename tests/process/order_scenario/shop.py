@@ -90,7 +90,7 @@ class Shop(ExitStack):
 
         def has_ended():
             for letter in self.admin.dead_letters.list(workflow="charge")[0]:
-                self.admin.dead_letters.redrive(letter.id)
+                self.admin.dead_letters.redrive(letter.id, resend_unknown=True)
             return self.admin.get(self.executions[order]).finished_at
 
         eventually(has_ended, what=order, every_s=0.2)

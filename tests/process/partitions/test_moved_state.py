@@ -274,7 +274,8 @@ def test_bulk_changes_reach_every_dead_letter_once(node):
             return queue.call("POST", "/v1/dead-letters:purge", {"all": True, "dry_run": True})["matched"]
 
         eventually(lambda: count() == 100, timeout_s=60)
-        result = queue.call("POST", f"/v1/dead-letters:{action}", {"all": True})
+        body = {"all": True, "resend_unknown": True} if action == "redrive" else {"all": True}
+        result = queue.call("POST", f"/v1/dead-letters:{action}", body)
         assert (result["matched"], result["done"]) == (100, 100)
 
     with queue.moving("eu"):

@@ -98,7 +98,7 @@ def test_a_policy_reveals_one_data_class_and_a_value_with_two_needs_both(cluster
         assert support.inputs(started) == {"email": "[personal]", "iban": IBAN, "amount": 40}
         assert support.ended(started)["node_results"] == MASKED
     finally:
-        rules.send("PUT", "/v1/access/rules", {"text": ""})
+        rules.send("PUT", "/v1/access/rules", {"text": "", "remove_all": True})
     assert reads_of(admin, started) == ["payment"]
 
 
@@ -269,12 +269,14 @@ def run_with_every_value_kind(admin, who):
     assert view["node_results"]["child"]["value"] == [who, big]
     assert view["node_results"]["ask"]["comment"] == who.upper()
     assert who in [line["text"] for line in admin.soon(f"{path}/logs", "lines")]
-    fork = admin.post(f"{path}/fork", from_step="no", results={"dead": f"more of {who}"})
+    fork = admin.post(f"{path}/fork", from_step="no", results={"dead": f"more of {who}"}, repeat_writes=True)
     assert admin.ended(fork)["error"]["message"] == f"no more of {who}"
     admin.post(f"{path}/steps/no/skip", value=who)
     assert admin.ended(started)["final_output"] == who
     other = admin.run("refund", {"email": "somebody@example.org"})
-    again = admin.post(f"/v1/executions/{other['id']}/fork", from_step="greet", inputs={"email": who})
+    again = admin.post(
+        f"/v1/executions/{other['id']}/fork", from_step="greet", inputs={"email": who}, repeat_writes=True
+    )
     assert admin.ended(again)["node_results"]["greet"] == f"hello {who}"
     return [started, fork, again, {"id": view["node_results"]["child"]["execution_id"]}]
 

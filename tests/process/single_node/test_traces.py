@@ -86,7 +86,7 @@ def test_one_trace_goes_from_the_caller_to_the_request_of_a_step(tmp_path: Path)
             worker.request("GET", f"/v1/executions/{execution['id']}")  # A request without trace headers.
             told = list(collector.spans)
             fork = f"{worker.address}/v1/executions/{execution['id']}/fork"
-            post(fork, {"from_step": "fail"}, CALLER.replace("4bf92f", "f04ced"))
+            post(fork, {"from_step": "fail", "repeat_writes": True}, CALLER.replace("4bf92f", "f04ced"))
             eventually(lambda: len(collector.named("task lasts")) == 4, what="the fork")
             assert {span.trace_id[:6] for span in collector.spans if span not in told} == {"f04ced"}
         collector.spans = told  # Restored after the nodes have sent their last spans.

@@ -130,7 +130,7 @@ def paged(query, policy=None):
 
 
 async def retry(node, id):
-    await operate(node.engine, id, RetryOperation())
+    await operate(node.engine, id, RetryOperation(resend_unknown=True))
     view = await node.end(id)
     check_invariants(node.engine.state)
     return view
@@ -148,7 +148,10 @@ async def latest_dead_letter(node):
 
 async def redrive(node, found, edited=None):
     value = None if edited is None else codec.encode(edited)
-    await ChangeDeadLetter("redrive", found.id, found.execution_id, value).execute(node.engine, False)
+    change = ChangeDeadLetter(
+        "redrive", found.id, found.execution_id, value, resend_unknown=True, repeat_writes=True
+    )
+    await change.execute(node.engine, False)
 
 
 def summary(writes):
@@ -327,7 +330,7 @@ async def test_a_breakpoint_edits_the_items_of_a_retried_loop_only_until_it_has_
     await node.engine.commands.propose(
         AddBreakpoint("default", "bp", Breakpoint("child", "each", "", 1, 0, "", 0), 60)
     )
-    await operate(node.engine, failed.id, RetryOperation())
+    await operate(node.engine, failed.id, RetryOperation(resend_unknown=True))
     await until(lambda: BREAKPOINTS.of(node.engine.state).paused_attempts)
     edit = Continue(failed.id, "each", None, codec.encode([2.0]), "", "", "")
     if is_accepted:
@@ -536,7 +539,11 @@ async def test_a_retried_or_forked_execution_waits_for_its_slot(node, service, w
     await node.start(payload, {"who": "B"})
     await until(lambda: "/d" in service.effects)
     again = await operate(
-        node.engine, failed.id, RetryOperation() if way == "retry" else ForkOperation("f" * 26, "a")
+        node.engine,
+        failed.id,
+        RetryOperation(resend_unknown=True)
+        if way == "retry"
+        else ForkOperation("f" * 26, "a", repeat_writes=True),
     )
     assert again.status == "queued"
     service.may_respond.set()
@@ -618,5 +625,7 @@ async def test_an_old_while_loop_is_refused_before_anything_is_sent(old_node, se
     if not policy:
         why = await explain_execution(old_node.engine, started.id)
         assert (why.writes, "thaiyyal-node executions fork" in why.to_change) == ([], True)
-    forked = await operate(old_node.engine, started.id, ForkOperation("f" * 26, "send", path=(2,)))
+    forked = await operate(
+        old_node.engine, started.id, ForkOperation("f" * 26, "send", path=(2,), repeat_writes=True)
+    )
     assert ((await old_node.end(forked.id)).status, service.keys("/send")[3:]) == ("completed", ["send:2"])

@@ -7,6 +7,7 @@ from unittest import mock
 
 from msgspec.structs import replace
 
+from node.api.shared.writes import report as write_report
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.run.lifecycle import business_keys, children, termination
 from node.coordinator.run.retries import in_doubt_writes, saved_progress
@@ -17,7 +18,6 @@ from node.coordinator.run.retries.write_errors import may_have_taken_effect
 from node.coordinator.run.sagas import cleanup
 from node.coordinator.run.sagas.compensations import add_compensation, make_due
 from node.coordinator.state.executions.key_index import KeyIndex
-from node.features.executions.explanations import write_report
 from tests.patching import replaced
 
 

@@ -300,9 +300,9 @@ class PaymentWorld(World):
             value = NULL if action == "resolve" else None
             if action == "resolve":
                 self.note_supplied(letter.execution_id, letter.step, letter.path)
-            await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id, value).execute(
-                engine, False
-            )
+            await ChangeDeadLetter(
+                action, letter_id(letter.number), letter.execution_id, value, resend_unknown=True
+            ).execute(engine, False)
         elif view.status == "failed":
             has_effect = self.write_at(id, view.error.node, ()) in self.service.effects
             action = "skip" if has_effect and rng.random() < 0.2 else "retry"
@@ -344,9 +344,9 @@ class PaymentWorld(World):
                 await engine.operations.execute(x.id, ResumeOperation())
         for letter in list(engine.state.deadletters.letters.values()):
             action = self.rng.choice(["redrive", "purge"])
-            await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id).execute(
-                engine, False
-            )
+            await ChangeDeadLetter(
+                action, letter_id(letter.number), letter.execution_id, resend_unknown=True
+            ).execute(engine, False)
         return not engine.state.executions
 
     async def check(self):

@@ -442,7 +442,7 @@ async def test_policies_are_read_in_any_encoding_and_removed_ones_are_listed(
         status, out, err = await command("access", "rules", "put", str(file))
         assert (status, out, err) == (0, "support\tpermit\t\n", transcribed("1"))
         file.write_text("// nothing")
-        assert (await command("access", "rules", "put", str(file))).err == transcribed("support")
+        assert (await command("access", "rules", "put", str(file), "--yes")).err == transcribed("support")
 
 
 async def test_the_approver_of_an_urgent_change_sees_its_diff(

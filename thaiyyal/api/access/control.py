@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.paging import all_items
 from thaiyyal.api.access.signing import SigningKey, public_key_text
@@ -175,13 +176,18 @@ class AccessCalls:
         return cast(Mapping[str, Any], await self._connection.call("GET", path, query=query))
 
     async def put_rules(
-        self, text: str, *, all_tenants: bool = False, if_revision: int | None = None
+        self,
+        text: str,
+        *,
+        all_tenants: bool = False,
+        if_revision: int | None = None,
+        remove_all: bool = False,
     ) -> Mapping[str, Any]:
-        """Replace the access policy. An empty `text` removes it.
+        """Replace the access policy. A `text` without rules removes it, but only with `remove_all`.
 
         With `if_revision`, the policy is replaced only if that is its current revision.
         """
-        body = {"text": text, "if_revision": if_revision}
+        body = {"text": text, "if_revision": if_revision, **consent(remove_all=remove_all)}
         response = await self._connection.call(
             "PUT", _rules_path(all_tenants), body=_without_none(body), repeatable=False
         )

@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.executions.starts import new_idempotency_key
@@ -114,17 +115,24 @@ class BreakpointCalls:
         input: Any = _UNSET,
         reason: str = "",
         by: str = "",
+        repeat_writes: bool = False,
     ) -> Execution:
         """Resume steps that are paused at a breakpoint.
 
         Without `step`, all paused steps resume. Without `path`, the step resumes in every paused loop iteration.
-        `input` replaces the input of a single step. A write then gets a new idempotency key, even if it is in doubt.
+        `input` replaces the input of a single step. A write then gets a new idempotency key. If it may have taken
+        effect, the call fails with `consent_required` unless you pass `repeat_writes`.
 
         This fails with `conflict` if nothing is paused or the input cannot be edited. The error message gives the
         reason.
         """
         key = new_idempotency_key()
-        body: dict[str, Any] = {"reason": reason, "by": by, "key": key}
+        body: dict[str, Any] = {
+            "reason": reason,
+            "by": by,
+            "key": key,
+            **consent(repeat_writes=repeat_writes),
+        }
         if step is not None:
             body["step"] = step
         if path is not None:

@@ -32,6 +32,7 @@ class ForkOptions(ForkFrom, total=False):
     results: Mapping[str, Any] | None
     reason: str
     by: str
+    repeat_writes: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,7 @@ async def fork(
     paused: bool = False,
     reason: str = "",
     by: str = "",
+    repeat_writes: bool = False,
 ) -> Execution | ForkPreview:
     """Fork an execution. Unset options are not sent, because older nodes reject unknown fields."""
     if (from_step is None) == (at is None):
@@ -103,6 +105,7 @@ async def fork(
         "version": version,
         "paused": paused or None,
         "dry_run": dry_run or None,
+        "repeat_writes": repeat_writes or None,
         "reason": reason,
         "by": by,
         "key": key,

@@ -22,6 +22,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all, json_key
 from thaiyyal._transport.paging import all_items, page_query
 from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus
@@ -275,15 +276,21 @@ class ScheduleCalls:
         return decode(Schedule, await self._connection.call("POST", _path(name, "address")))
 
     async def run(
-        self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
+        self,
+        name: str,
+        *,
+        time: TimeInput | None = None,
+        delivery: str | None = None,
+        key: str | None = None,
+        repeat_writes: bool = False,
     ) -> Execution:
         """Start a run now, without waiting for it. Use `client.wait(run.id)` to wait.
 
         `time` selects a past scheduled time. Without it, the run covers the interval since the last one. `delivery`
         reuses a webhook delivery, or the message of the refused execution with that id. As in `client.start`, each
-        `key` starts only one run.
+        `key` starts only one run. A delivery whose execution may have sent a write needs `repeat_writes`.
         """
-        body: dict[str, Any] = {"key": key or secrets.token_hex(12)}
+        body: dict[str, Any] = {"key": key or secrets.token_hex(12), **consent(repeat_writes=repeat_writes)}
         if time is not None:
             body["time"] = _format_time(time)
         if delivery is not None:

@@ -17,6 +17,7 @@ from typing import Any
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.paging import page_query
 from thaiyyal.api.triggers.schedules import ScheduleLogEntry
@@ -112,14 +113,18 @@ class WebhookCalls:
             WebhookDelivery, await self._connection.call("GET", _path(name, "deliveries", delivery_id))
         )
 
-    async def resend(self, name: str, delivery_id: str, *, key: str | None = None) -> Execution:
-        """Start a new execution with the request of a recent delivery. It repeats all writes.
+    async def resend(
+        self, name: str, delivery_id: str, *, key: str | None = None, repeat_writes: bool = False
+    ) -> Execution:
+        """Start a new execution with the request of a recent delivery.
 
-        As in `client.start`, each `key` starts only one execution.
+        If that could repeat a write, the call fails with `consent_required` unless you pass `repeat_writes`. As in
+        `client.start`, each `key` starts only one execution.
         """
         key = key or secrets.token_hex(12)
         path = _path(name, "deliveries", delivery_id, "resend")
-        return parse_execution(await self._connection.call("POST", path, body={"key": key}, key=key))
+        body = {"key": key, **consent(repeat_writes=repeat_writes)}
+        return parse_execution(await self._connection.call("POST", path, body=body, key=key))
 
 
 def _path(*segments: str) -> str:

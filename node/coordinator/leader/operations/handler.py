@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Protocol
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
@@ -42,14 +42,26 @@ from node.coordinator.run.interventions.operation_rules import (
     segment_of,
     start_again_command,
 )
-from node.coordinator.run.retries.retry_tracking import belongs_to
+from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
 from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
+from node.coordinator.state.executions.deadletters import PAUSE, DeadLetter
 from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, is_compensated, scope_at, times_migrated
 from node.errors import Compensated, Conflict, NotFound, TooLarge
+from node.feature_levels import LEVEL_0_24
 from node.language.messages import ControlPlan
+
+
+class ResendCheck(Protocol):
+    """Raises an error if an operation would send an in-doubt write again. It runs just before the proposal."""
+
+    async def retry(self, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool]) -> None:
+        """Check the selected steps of a failed execution, whose record is locked."""
+
+    async def redrive(self, dead_letters: Iterable[DeadLetter]) -> None:
+        """Check the dead letters that resuming an execution redrives."""
 
 
 class OperationHandler:
@@ -93,7 +105,9 @@ class OperationHandler:
             raise Conflict(ended_text(ended)) from None
         return self._executions.view(x)
 
-    async def execute(self, id: str, operation: InPlaceOperation, *, key: str = "") -> ExecutionView:
+    async def execute(
+        self, id: str, operation: InPlaceOperation, *, key: str = "", check: ResendCheck | None = None
+    ) -> ExecutionView:
         """Apply an operation, durably on return. Repeating it with the same key has no effect.
 
         Raises NotFound, Overloaded, or Conflict with a suggestion of what would work.
@@ -107,13 +121,13 @@ class OperationHandler:
             case PauseOperation():
                 command = c.Pause(id, by, reason, key, claimed_by)
             case ResumeOperation():
-                command = c.Resume(id, by, reason, key, claimed_by)
+                command = await self._checked_resume(c.Resume(id, by, reason, key, claimed_by), check)
             case TerminateOperation():
                 command = c.Terminate(id, by, reason, key, claimed_by)
             case RetryOperation():
-                return await self._revive(id, operation, key)
+                return await self._revive(id, operation, key, check)
             case SkipOperation():
-                return await self._skip(id, operation, key)
+                return await self._skip(id, operation, key, check)
             case ResolveOperation(step, path):
                 value = await self._prepare_resolution(id, operation)
                 command = c.ResolveWrite(id, step, path, value, by, reason, key, claimed_by)
@@ -126,6 +140,19 @@ class OperationHandler:
                 return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
             raise Conflict(ended_text(ended)) from None
         return self._executions.view(x)
+
+    async def _checked_resume(self, resume: c.Resume, check: ResendCheck | None) -> c.Resume:
+        """Check the steps that the `pause` policy has stopped, because resuming runs them again."""
+        state = self._replica.state
+        x = state.executions.get(resume.id)
+        if check is None or x is None or x.paused is None or is_repetition(x, resume.key):
+            return resume
+        stopped = [each for each in state.deadletters.of_execution(x.id) if each.kind == PAUSE]
+        can_stop = PAUSE in state.definitions[x.plan].program.exhausted
+        await check.redrive(stopped)
+        if not can_stop or state.level < LEVEL_0_24:
+            return resume
+        return c.CheckedResume(**asdict(resume), checked=tuple(each.number for each in stopped))
 
     async def _prepare_resolution(self, id: str, operation: ResolveOperation) -> bytes | None:
         """Authorize a person's finding about an in-doubt write, and return its result in the stored form."""
@@ -143,10 +170,12 @@ class OperationHandler:
 
     # ---- Retry ---------------------------------------------------------------------------------------------
 
-    async def _revive(self, id: str, operation: RetryOperation | SkipOperation, key: str) -> ExecutionView:
+    async def _revive(
+        self, id: str, operation: RetryOperation | SkipOperation, key: str, check: ResendCheck | None
+    ) -> ExecutionView:
         """Restore a failed execution to the state. A skip also supplies the result of the failed step."""
         with self.holding_record(id):
-            return await self._revive_locked(id, operation, key)
+            return await self._revive_locked(id, operation, key, check)
 
     @contextmanager
     def holding_record(self, id: str) -> Iterator[None]:
@@ -162,7 +191,7 @@ class OperationHandler:
             self._reviving.discard(id)
 
     async def _revive_locked(
-        self, id: str, operation: RetryOperation | SkipOperation, key: str
+        self, id: str, operation: RetryOperation | SkipOperation, key: str, check: ResendCheck | None
     ) -> ExecutionView:
         x = self._replica.state.executions.get(id)
         if x is not None:
@@ -203,6 +232,8 @@ class OperationHandler:
         self._check_admission(ended)
         if isinstance(operation, SkipOperation):
             self._authorizer.check_intervention(ended.workflow_id)
+        if check is not None:
+            await check.retry(ended, program, lambda each: not is_skipped(each))
         by, claimed_by = self._commands.caller_names(operation.by)
         record = encode_execution(
             replace(
@@ -261,11 +292,13 @@ class OperationHandler:
     def _as_skip(self, command: c.SkipStep | c.Revive, operation: SkipOperation) -> c.Command:
         return as_intervention(command, f"step {operation.step}", self._replica.state.level)
 
-    async def _skip(self, id: str, operation: SkipOperation, key: str) -> ExecutionView:
+    async def _skip(
+        self, id: str, operation: SkipOperation, key: str, check: ResendCheck | None
+    ) -> ExecutionView:
         """Skip a step that is not running. It is first removed from the ready queues, so that it cannot start."""
         x = self._replica.state.executions.get(id)
         if x is None:
-            return await self._revive(id, operation, key)
+            return await self._revive(id, operation, key, check)
         if is_repetition(x, key):
             return self._executions.view(x)
         program = self._replica.state.definitions[x.plan].program
@@ -302,7 +335,7 @@ class OperationHandler:
         try:
             x = await self._commands.propose(command, size=len(value) + len(by) + len(reason))
         except NotFound:
-            return await self._revive(id, operation, key)  # The execution has ended in the meantime.
+            return await self._revive(id, operation, key, check)  # The execution has ended in the meantime.
         finally:
             if taken is not None:
                 self._dispatcher.put_back(taken)

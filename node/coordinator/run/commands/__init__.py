@@ -49,6 +49,7 @@ from node.coordinator.run.commands.members import (
     SetTrust,
 )
 from node.coordinator.run.commands.operations import (
+    CheckedResume,
     Fork,
     ForkAt,
     Pause,
@@ -97,6 +98,7 @@ __all__ = [
     "Batch",
     "BatchPart",
     "Cancel",
+    "CheckedResume",
     "ClaimChangeRequest",
     "Command",
     "Completed",

@@ -47,13 +47,14 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.deadletters import PAUSE
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
-from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
 
 
@@ -108,6 +109,24 @@ class Resume(_OperatorCommand, frozen=True, tag=31):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("resumeExecution", self.id)
+
+
+class CheckedResume(Resume, frozen=True, tag=640):
+    """Resume an execution, unless that would redrive a dead letter that the leader has not checked for in-doubt writes.
+
+    A step that was running when the execution was paused can fail between the check and this command.
+    """
+
+    feature_level = LEVEL_0_24
+    checked: tuple[int, ...] = ()
+
+    def apply(self, t: Transition) -> CommandResponse:
+        x, checked = t.state.executions.get(self.id), set(self.checked)
+        if x is not None and not is_repetition(x, self.key):
+            for dead_letter in t.state.deadletters.of_execution(x.id):
+                if dead_letter.kind == PAUSE and dead_letter.number not in checked:
+                    return CommandRefused("conflict", f"step {dead_letter.step} has just failed; try again")
+        return Resume(self.id, self.by, self.reason, self.key, self.claimed_by).apply(t)
 
 
 class Terminate(_OperatorCommand, frozen=True, tag=32):

@@ -67,7 +67,7 @@ TAG: Final = "access"
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Cedar policies that replace the current ones. An empty `text` removes all policies.
+    """Cedar policies that replace the current ones. A `text` without policies needs `remove_all`.
 
     With `if_revision`, the request succeeds only if that is the current revision. Use 0 to require that no policies
     exist.
@@ -75,6 +75,9 @@ class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
     if_revision: Annotated[int, Meta(ge=0)] | None = None
+    remove_all: Annotated[bool, Meta(description="Consent to remove all policies, if `text` has none.")] = (
+        False
+    )
 
 
 class PlanBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -126,7 +129,7 @@ async def put_rules(call: Call, body: RulesBody) -> PoliciesResponse:
 async def _put(call: Call, body: RulesBody, tenant: str) -> PoliciesResponse:
     has_external_logins = call.node.authenticator.has_external_identities
     stored = await call.call_leader(
-        PutPoliciesRequest(tenant, body.text, body.if_revision, has_external_logins)
+        PutPoliciesRequest(tenant, body.text, body.if_revision, has_external_logins, body.remove_all)
     )
     return await _rules_response(call, tenant, stored)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -37,7 +38,15 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.access import ALL, ALL_TENANTS, PolicyText, TemporaryGrant
 from node.coordinator.interface.approvals import login_of, names_of
 from node.coordinator.interface.authorization import grant_applies_to
-from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, Unavailable
+from node.errors import (
+    AgreementNeeded,
+    Conflict,
+    ConsentRequired,
+    NotFound,
+    Problem,
+    RequestInvalid,
+    Unavailable,
+)
 from node.feature_levels import ACCESS_POLICIES_LEVEL, CONNECTIONS_LEVEL, LEVEL_0_23, STEP_POLICIES_LEVEL
 from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
@@ -108,6 +117,7 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
     text: str
     if_revision: int | None = None
     outside: bool = True
+    remove_all: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> PolicyText:
         policies = await validate_policy_text(self.text)
@@ -117,6 +127,10 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         known = leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
         if known.text == self.text:
             return known
+        if known.text and not policies and not self.remove_all:  # The command fails if the revision changes.
+            raise ConsentRequired(
+                _describe_removal(self.tenant, load_policies(known.text)), field="remove_all"
+            )
         # The calling node has not checked this.
         leader.authorizer.check_without_urgent_grants(CLUSTER if self.tenant == ALL else TENANT)
         revision = known.revision if self.if_revision is None else self.if_revision
@@ -131,6 +145,14 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         command = commands.PutPolicies(self.tenant, self.text if policies else "", revision, by)
         stored: PolicyText = await leader.commands.propose(command, size=len(self.text))
         return stored
+
+
+def _describe_removal(tenant: str, current: Sequence[AccessPolicy]) -> str:
+    scope = "cluster-wide rule" if tenant == ALL else "rule of the tenant"
+    text = f"the new text contains no rules, so it removes every {scope} ({len(current)} in total)"
+    if any("connect" in policy.step_actions for policy in current):
+        text += ". Python steps then run without the sandbox, unless other rules name `connect`"
+    return text
 
 
 async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:

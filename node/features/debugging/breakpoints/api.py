@@ -14,6 +14,7 @@ from node.api.requests.bodies import (
     ClaimedBy,
     LoopPath,
     ReasonText,
+    RepeatWrites,
     ShortText,
     WorkflowId,
     encode_raw_json,
@@ -71,6 +72,7 @@ class ContinueBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: ReasonText = ""
     by: ClaimedBy = ""
     key: ShortText | None = None
+    repeat_writes: RepeatWrites = False
 
 
 @Route(
@@ -167,14 +169,15 @@ async def remove(call: Call) -> BreakpointView:
 async def continue_execution(call: Call, body: ContinueBody) -> AnyReply:
     """Resume steps that are paused at a breakpoint, optionally editing the input of one.
 
-    Returns 202 once the change is durable. Returns 409 if no step is paused, or if the input cannot be edited.
+    Returns 202 once the change is durable. Returns 409 if no step is paused, or if the input cannot be edited. An
+    edit that could repeat a write gets the code `consent_required`, unless `repeat_writes` is set.
     """
     value = None if body.input is UNSET else encode_raw_json(bytes(body.input), "input")
     key = idempotency_key_of(call, body.key) or ""
     _check_level(call)
     place = body.step or "", None if body.path is None else tuple(body.path)
     mutation = q.ContinueExecutionMutation(
-        await execution_id_of(call), *place, value, body.by, body.reason, key
+        await execution_id_of(call), *place, value, body.by, body.reason, key, body.repeat_writes
     )
     return execution_reply(await call.call_leader(mutation))
 

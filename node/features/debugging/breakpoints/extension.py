@@ -168,7 +168,7 @@ class BreakpointWaits(WaitExplainer):
         if stop is None or not stop.by:
             return None
         detail: dict[str, object] = {"breakpoint": stop.by[0], "breakpoints": list(stop.by)}
-        # Clients warn with these two fields before an edited input changes the key or replaces the child.
+        # Clients show these two fields before an edited input changes the key or replaces the child.
         if in_doubt_write(x, program, scope, attempt.segment) is not None:
             detail["in_doubt"] = True
         if (link := child_link(x, program, attempt.segment, scope.path)) is not None:

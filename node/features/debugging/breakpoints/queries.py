@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from node.api.shared.writes.repeated import check_edited_input
 from node.authorization.permissions import Permission
 from node.caller import masked_reads
 from node.cluster.classified_data import classified_data
@@ -236,6 +237,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
     by: str = ""
     reason: str = ""
     key: OnceKey = ""
+    repeat_writes: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         id = self.execution_id
@@ -262,7 +264,7 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
         check_replacement_value(self.input, leader.settings.value_bytes_max)
         program = leader.state.definitions[x.plan].program
         try:
-            [(scope, _, step)] = command.selected_attempts(x, program)
+            [(scope, attempt, step)] = command.selected_attempts(x, program)
         except Refusal as refusal:
             raise Conflict(refusal.message) from None
         number = program.plan.step_ids.index(step)
@@ -275,6 +277,8 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
             )
         else:
             value = await leader.signal_cipher.encrypt_for_steps(x, program.plan, None, self.input)
+        if not self.repeat_writes:
+            await check_edited_input(leader, x, program, attempt.segment, scope.path)
         # pin the step that the edit was authorized for
         return replace(command, step=step, path=scope.path, input=value)
 

@@ -25,6 +25,8 @@ from node.api.requests.bodies import (
     LoopPath,
     OperationBody,
     ReasonText,
+    RepeatWrites,
+    ResendUnknown,
     ShortText,
     WorkflowObject,
     encode_json_value,
@@ -106,6 +108,16 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     start: SignalStart | None = None
 
 
+class RetryBody(OperationBody, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/executions/{id}/retry` and `/resume`.
+
+    The history records `reason` with the caller's login, and records `by` as `claimed_by`. Requests with the same `key`
+    (or `Idempotency-Key` header) perform the operation only once.
+    """
+
+    resend_unknown: ResendUnknown = False
+
+
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/executions/{id}/steps/{step}/skip`.
 
@@ -117,6 +129,7 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: ReasonText = ""
     by: ClaimedBy = ""
     key: ShortText | None = None
+    resend_unknown: ResendUnknown = False
 
 
 class ResolveWriteBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -156,6 +169,7 @@ class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
     version: Annotated[int, Meta(ge=1, le=2**31 - 1)] | None = None
     paused: bool = False
     dry_run: bool = False
+    repeat_writes: RepeatWrites = False
 
 
 class Why(Struct, frozen=True):
@@ -233,9 +247,13 @@ async def pause(call: Call, body: OperationBody) -> AnyReply:
 
 
 @_operation_route("POST /v1/executions/{id}/resume", "resumeExecution")
-async def resume(call: Call, body: OperationBody) -> AnyReply:
-    """Resume a paused execution. The response is 202 once that is durable, or 409 if it is not paused."""
-    return await _operate(call, ResumeOperation(body.by, body.reason), body.key)
+async def resume(call: Call, body: RetryBody) -> AnyReply:
+    """Resume a paused execution. The response is 202 once that is durable, or 409 if it is not paused.
+
+    A step that `"on_exhausted": "pause"` has stopped runs again. If its write is in doubt and not repeatable, the
+    response is 409 with the code `consent_required`, unless `resend_unknown` is set.
+    """
+    return await _operate(call, ResumeOperation(body.by, body.reason, body.resend_unknown), body.key)
 
 
 @Route(
@@ -257,24 +275,26 @@ async def terminate(call: Call, body: OperationBody) -> AnyReply:
 
 
 @_operation_route("POST /v1/executions/{id}/retry", "retryExecution")
-async def retry(call: Call, body: OperationBody) -> AnyReply:
+async def retry(call: Call, body: RetryBody) -> AnyReply:
     """Continue a failed execution from its unfinished steps.
 
-    A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again. The response
-    is 409 with the code `compensated` if the execution's writes have been compensated.
+    A write that has succeeded is not sent again. A write that is in doubt keeps its idempotency key, and is sent only
+    if it is repeatable or `resend_unknown` is set. Otherwise the response is 409 with the code `consent_required`. The
+    code is `compensated` if the execution's writes have been compensated.
     """
-    return await _operate(call, RetryOperation(body.by, body.reason), body.key)
+    return await _operate(call, RetryOperation(body.by, body.reason, body.resend_unknown), body.key)
 
 
 @_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", "value")
 async def skip(call: Call, body: SkipBody) -> AnyReply:
     """Skip a waiting or failed step, use the given value as its result, and continue.
 
-    The response is 409 if the step is running, has finished, or has not been reached.
+    The response is 409 if the step is running, has finished, or has not been reached. A failed execution continues as
+    in a retry, so any other in-doubt write needs `resend_unknown`.
     """
     value = _NIL if body.value is UNSET else encode_raw_json(bytes(body.value), "value")
     step = call.parameters["step"]
-    operation = SkipOperation(step, tuple(body.path), value, body.by, body.reason)
+    operation = SkipOperation(step, tuple(body.path), value, body.by, body.reason, body.resend_unknown)
     return await _operate(call, operation, body.key)
 
 
@@ -340,7 +360,7 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
     """Start a new execution from the results that this one had at an event or before a step.
 
     The original is not changed. A dry run needs no approval, and responds with 200 and the steps that would be reused
-    and run.
+    and run. A fork that would repeat a write gets 409 with the code `consent_required`, unless `repeat_writes` is set.
     """
     _check_fork(body)
     inputs = None if body.inputs is UNSET else encode_raw_inputs(bytes(body.inputs), "inputs") or _EMPTY
@@ -358,6 +378,7 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
         workflow=None if body.workflow is UNSET else bytes(body.workflow),
         version=body.version,
         is_paused=body.paused,
+        repeat_writes=body.repeat_writes,
     )
     if (operation.needs_recording_level or body.dry_run) and call.node.level() < RECORDING_LEVEL:
         raise Conflict(

@@ -13,6 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from node.api.shared.function_replays import DATA_ERASED, FunctionReplayer
+from node.api.shared.writes.repeated import check_fork
+from node.api.shared.writes.report import report_writes, with_steps_in_doubt
 from node.authorization.permissions import Permission
 from node.caller import current_caller
 from node.cluster.classified_data import classified_data
@@ -52,7 +54,6 @@ from node.coordinator.interface.views import (
 )
 from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
-from node.features.executions.explanations.write_report import report_writes, with_steps_in_doubt
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey
 from node.telemetry.trace_ids import normalize_trace
@@ -90,7 +91,7 @@ async def fork(coordinator: Coordinator, id: str, operation: ForkOperation, key:
     state = coordinator.replica.state
     if (existing := await _existing_fork(coordinator, operation.id)) is not None:
         return existing
-    origin, plan = await _origin(coordinator, id, operation)
+    origin, own_plan = await _origin(coordinator, id, operation)
     refusal = coordinator.starts.refusal(origin.tenant)
     if refusal is not None:
         raise refusal
@@ -105,7 +106,17 @@ async def fork(coordinator: Coordinator, id: str, operation: ForkOperation, key:
             if known
             else await coordinator.executions.ended_view(earlier.execution_id)
         )
-    x, plan, row, made, compiled = await _prepare(coordinator, origin, plan, operation)
+    x, plan, row, made, compiled = await _prepare(coordinator, origin, own_plan, operation)
+    if not operation.repeat_writes:
+        await check_fork(
+            coordinator,
+            origin,
+            Program(own_plan),
+            x,
+            Program(plan),
+            known=made.forecast if made is not None else None,
+            preview=lambda: _planner(coordinator).forecast(coordinator, id, x, list(operation.results)),
+        )
     by, claimed_by = coordinator.commands.caller_names(operation.by)
     command = c.Fork(
         x.id,
@@ -134,7 +145,7 @@ async def fork(coordinator: Coordinator, id: str, operation: ForkOperation, key:
     else:
         first = coordinator.definitions.command_to_put(compiled)
     size += len(first.payload) + len(first.control) if first is not None else 0
-    if made is not None and (existing := await _existing_fork(coordinator, operation.id)) is not None:
+    if (existing := await _existing_fork(coordinator, operation.id)) is not None:
         return existing  # A retry of this request created it in the meantime.
     proposed: c.Command = command
     if operation.changes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.api.shared.writes.resent import InDoubtCheck
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.interface.views import (
     ExecutionExplanation,
@@ -11,6 +12,9 @@ from node.coordinator.interface.views import (
     ForkOperation,
     ForkPreview,
     Operation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
 )
 from node.errors import Conflict
 from node.features.executions.control.forks import check_accepts_values, forecast, fork
@@ -88,4 +92,9 @@ async def operate(
     """Fork an execution, or apply any other operation with `OperationHandler.execute`."""
     if isinstance(operation, ForkOperation):
         return await fork(leader, execution_id, operation, key)
-    return await leader.operations.execute(execution_id, operation, key=key)
+    is_rerun = (
+        isinstance(operation, RetryOperation | SkipOperation | ResumeOperation)
+        and not operation.resend_unknown
+    )
+    check = InDoubtCheck(leader) if is_rerun else None
+    return await leader.operations.execute(execution_id, operation, key=key, check=check)

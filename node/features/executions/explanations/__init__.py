@@ -4,5 +4,4 @@ Start with `why.py`. Other features explain their own waits through `WaitExplain
 
 - `step_waits.py` explains one open step, and `worker_waits.py` one that is running or waiting for a worker.
 - `slot_holders.py` names the executions that fill a concurrency limit.
-- `write_report.py` lists in-doubt writes, and the writes that a retry would send.
 """

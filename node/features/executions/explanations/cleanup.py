@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 
+from node.api.shared.writes.report import resolve_command
 from node.coordinator.interface.approvals import format_names
 from node.coordinator.interface.executions import EntryKind, Program
 from node.coordinator.interface.rules import blocking_writes, format_place, start_again_command
@@ -19,12 +19,6 @@ _OUTCOMES = {
     "cancelled": "it was cancelled",
     RESTARTED: "it will restart",
 }
-
-
-def resolve_command(x: Execution, step: str, path: tuple[int, ...]) -> str:
-    """Return the command that resolves an in-doubt write, without the option that states the finding."""
-    iteration = f" --path {','.join(map(str, path))}" if path else ""
-    return f"thaiyyal-node executions resolve {x.id} {shlex.quote(step)}{iteration}"
 
 
 def cleanup_reasons(x: Execution, program: Program) -> Iterator[StepWaitReason]:

@@ -9,12 +9,14 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.api.shared.writes.repeated import check_rerun
+from node.api.shared.writes.resent import InDoubtCheck
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.state import PHASE_MASK, Execution, Gate, SegmentPhase
 from node.coordinator.interface.views import RetryOperation
-from node.errors import Conflict, Forbidden, NotFound, TooLarge
+from node.errors import Conflict, ConsentRequired, Forbidden, NotFound, TooLarge
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
@@ -139,13 +141,17 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
 
 
 class GetDelivery(Query[Value], frozen=True, tag=11):
-    """Returns the content of a stored webhook delivery. Raises `NotFound`."""
+    """Returns the content of a stored webhook delivery. Raises `NotFound`.
+
+    With `refuses_repeats`, it raises `ConsentRequired` if the delivery's execution may have sent a write.
+    """
 
     method = "engine.schedules"
     allowed_callers = "any node"
     tenant: str
     name: str
     id: str
+    refuses_repeats: bool = False
 
     async def execute(self, leader: Coordinator) -> Value:
         key = self.tenant, self.name
@@ -168,6 +174,8 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
                 f"{text}: only the last {retained} deliveries are stored, up to {INPUTS_BYTES_MAX} bytes each, "
                 "and only until the webhook's workflow is replaced"
             )
+        if self.refuses_repeats and row.execution_id:
+            await check_rerun(leader, row.execution_id)
         return row.event
 
 
@@ -236,9 +244,9 @@ class RetryDelivery(Mutation[None], frozen=True, tag=495):
         if why := leader.deferred_starts.why_no_start(self.tenant, schedule.changed_by, schedule.workflow):
             raise Forbidden(why)
         # A conflict means that it is already being retried, or that a retry would repeat a write.
-        with suppress(Conflict):
+        with suppress(Conflict, ConsentRequired):
             await leader.operations.execute(
-                self.execution_id, RetryOperation("", "the delivery was repeated")
+                self.execution_id, RetryOperation("", "the delivery was repeated"), check=InDoubtCheck(leader)
             )
 
 

@@ -33,7 +33,9 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 
 async def put(node: ApprovalsNode, text: str) -> None:
-    status, answer = await request_as(node, "ada admins", "PUT", "/v1/access/rules", {"text": text})
+    status, answer = await request_as(
+        node, "ada admins", "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}
+    )
     assert status == 200, answer
 
 

@@ -45,7 +45,9 @@ async def register(node: ApprovalsNode, id: str, workflow: dict[str, Any]) -> No
 
 
 async def put(node: ApprovalsNode, text: str) -> None:
-    status, answer = await request_as(node, "ada admins", "PUT", "/v1/access/rules", {"text": text})
+    status, answer = await request_as(
+        node, "ada admins", "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}
+    )
     assert status == 200, answer
 
 
@@ -240,7 +242,7 @@ def test_a_failure_handler_and_its_children_start_on_behalf_of_the_failed_execut
         assert denied.handler == "payout"
         assert art.id in denied.problem
         assert tenant.request("GET", f"/v1/executions/{order['id']}")["error"]["code"] == "forbidden"
-        admin.access.put_rules("")
+        admin.access.put_rules("", remove_all=True)
         eventually(lambda: not admin.failure_handler.get().pending, timeout_s=30)
 
 

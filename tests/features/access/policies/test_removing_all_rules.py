@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.nodes.embedded_node import Tenant
+from thaiyyal.client import ApiError
 
 SANDBOX = 'permit (principal, action == Action::"connect", resource == Host::"bank.example:443");'
 
@@ -18,10 +19,12 @@ SANDBOX = 'permit (principal, action == Action::"connect", resource == Host::"ba
         ("// no rules\n\n", "\n", (), False, True),
         ("", "y\n", (), True, True),
         ("", "", ("--yes",), True, False),
-        ("", None, (), True, True),  # A script has no terminal, and keeps working.
+        ("", None, (), False, True),  # A script has no terminal.
+        ("", None, ("--yes",), True, False),
+        ("", "y\n", ("--json",), False, True),
     ],
 )
-def test_a_file_without_rules_needs_confirmation_on_a_terminal(
+def test_a_file_without_rules_needs_confirmation(
     tenant: Tenant,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -42,4 +45,16 @@ def test_a_file_without_rules_needs_confirmation_on_a_terminal(
     assert (done.returncode == 0) == is_removed
     assert (tenant.request("GET", "/v1/access/rules")["rules"] == []) == is_removed
     assert ("sandbox" in done.stderr) == is_warned
-    tenant.request("PUT", "/v1/access/rules", {"text": ""})
+    tenant.request("PUT", "/v1/access/rules", {"text": "", "remove_all": True})
+
+
+def test_the_api_removes_all_rules_only_with_consent(tenant: Tenant) -> None:
+    access = tenant.client().access
+    access.put_rules("// There are no rules to lose yet.")
+    access.put_rules(SANDBOX)
+    for text in ("", "// no rules"):
+        with pytest.raises(ApiError) as refusal:
+            access.put_rules(text)
+        assert (refusal.value.code, refusal.value.problems[0]["path"]) == ("consent_required", "remove_all")
+    assert access.rules()["text"] == SANDBOX
+    assert access.put_rules("", remove_all=True)["rules"] == []

@@ -162,7 +162,7 @@ def test_only_a_fresh_login_satisfies_a_policy_on_login_age(terminal: Terminal) 
             assert "login_too_old" in terminal.run("access", "list")[1], "a renewed one is as old"
             assert terminal.log_in(ada, "--fresh")[0] == 0
             assert ada.proofs == 2
-            client.access.put_rules("")  # A running client picks up the new login too.
+            client.access.put_rules("", remove_all=True)  # A running client picks up the new login too.
 
 
 def test_a_denied_login_is_not_stored(terminal: Terminal) -> None:

@@ -32,10 +32,14 @@ async def test_only_a_cluster_admin_can_grant_a_cluster_wide_role(
     node: ApprovalsNode, giver: str, status: int
 ) -> None:
     max = "max finance-everywhere"  # Max can read in all tenants.
-    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": ""}))[0] == 403
+    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": "", "remove_all": True}))[
+        0
+    ] == 403
     assert (await request_as(node, giver, "POST", "/v1/access/grants", ADMIN_GRANT))[0] == 201
     assert (await request_as(node, max, "GET", "/v1/access/rules"))[0] == 200
-    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": ""}))[0] == status
+    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": "", "remove_all": True}))[
+        0
+    ] == status
 
 
 @pytest.mark.parametrize(
@@ -50,7 +54,9 @@ async def test_only_a_cluster_admin_can_approve_a_cluster_wide_role(
     assert code == 202
     agreed = await request_as(node, giver, "POST", f"/v1/decisions/{waits['request']}/agree")
     assert agreed[1]["status"] == "done", agreed
-    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": ""}))[0] == status
+    assert (await request_as(node, max, "PUT", "/v1/cluster/rules", {"text": "", "remove_all": True}))[
+        0
+    ] == status
 
 
 async def test_a_token_created_under_a_temporary_grant_expires_with_it(node: ApprovalsNode) -> None:
@@ -161,7 +167,9 @@ async def test_reading_access_settings_needs_no_approval_even_if_changing_them_d
     for path in ("rules", "grants", "why?who=max&permission=look"):
         assert (await request_as(node, "ada admins", "GET", f"/v1/access/{path}"))[0] == 200
     assert (await request_as(node, "ada admins", "POST", "/v1/access/rules:plan", {"text": ""}))[0] == 200
-    assert (await request_as(node, "ada admins", "PUT", "/v1/access/rules", {"text": ""}))[0] == 202
+    assert (
+        await request_as(node, "ada admins", "PUT", "/v1/access/rules", {"text": "", "remove_all": True})
+    )[0] == 202
 
 
 async def test_a_temporary_admin_cannot_add_a_permit_rule_without_approval(node: ApprovalsNode) -> None:

@@ -31,7 +31,7 @@ async def node(tmp_path: Path) -> AsyncIterator[ApprovalsNode]:
 
 
 async def put(node: ApprovalsNode, who: str, text: str, where: str = "access") -> tuple[int, Any]:
-    return await request_as(node, who, "PUT", f"/v1/{where}/rules", {"text": text})
+    return await request_as(node, who, "PUT", f"/v1/{where}/rules", {"text": text, "remove_all": not text})
 
 
 @pytest.mark.parametrize(

@@ -221,7 +221,7 @@ def simulate_quarter(it: Company) -> None:
     it.wrong("rules-agreed", "putRules")
     with pytest.raises(Refused, match="404"):
         art.register("free", plain(2))
-    bob.send("PUT", "/v1/cluster/rules", {"text": ""})
+    bob.send("PUT", "/v1/cluster/rules", {"text": "", "remove_all": True})
     it.wrong("rules-agreed", "putRules")
     art.register("free", plain(2))
     it.wrong("reviews-followed", "registerWorkflow")

@@ -172,7 +172,8 @@ def test_the_debugger_opens_at_the_paused_step_and_continues_each_iteration_as_d
 def test_forking_a_paused_execution_warns_that_the_origin_will_run_too(shop: Shop) -> None:
     shop.order("forked")
     id = shop.held(shop.client.breakpoints.add("forked", "charge", most=1), total=3)
-    status, _, err = script(shop.node, id, "fork")
+    assert script(shop.node, id, "fork")[0] == 2
+    status, _, err = script(shop.node, id, "fork --yes")
     assert (status, f"thaiyyal-node executions cancel {id}" in err) == (0, True), err
     assert eventually(lambda: shop.sink.of("forked"), what="its write")[0].body == {"total": 3}
 

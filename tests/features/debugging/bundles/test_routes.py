@@ -360,7 +360,7 @@ def test_another_tenant_gets_404_and_a_hidden_child_is_listed_as_omitted(cluster
             export(viewer, child)
         bundle = unpack_bundle(export(viewer, order, values="*", logs=1))
     finally:
-        admin.send("PUT", "/v1/access/rules", {"text": ""})
+        admin.send("PUT", "/v1/access/rules", {"text": "", "remove_all": True})
     assert (list(bundle.sources), list(bundle.left_out)) == ([order], [child])
     assert bundle.left_out[child] == transcribed()
 

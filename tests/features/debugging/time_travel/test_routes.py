@@ -139,7 +139,7 @@ def test_executions_of_other_tenants_or_hidden_by_a_policy_are_not_found_or_trav
                 viewer.post(f"/v1/executions/{child}/{route}", expression="inputs")
         assert "inputs.of * 2" not in json.dumps(viewer.post(f"{order}/origin", **asked))
     finally:
-        admin.send("PUT", "/v1/access/rules", {"text": ""})
+        admin.send("PUT", "/v1/access/rules", {"text": "", "remove_all": True})
 
 
 @pytest.mark.parametrize("tenant", ["default", "sealed"])

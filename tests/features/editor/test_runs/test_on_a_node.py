@@ -283,7 +283,7 @@ def test_values_hidden_by_a_policy_do_not_leak_into_a_visible_test_run(bench: Ed
             client.access.put_rules(hide.format("payroll") + hide.format("inline"))
             assert bench.trial(flow, "b", execution=ran)["results"] == {"b": 14}
         finally:
-            client.access.put_rules("")
+            client.access.put_rules("", remove_all=True)
 
 
 # --- to the end

@@ -56,7 +56,7 @@ def restricted_token(cluster: Cluster, rule: str, role: str = "operator") -> str
     """Create a token, and make `rule` the tenant's only rule. `WHO` stands for the token."""
     token = at_leader(cluster, "POST", "/v1/access/tokens", {"name": role, "role": role}).json()
     text = '@id("r") ' + rule.replace("WHO", f'principal == Token::"{token["id"]}"')
-    assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text}).status == 200
+    assert at_leader(cluster, "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}).status == 200
     return str(token["text"])
 
 

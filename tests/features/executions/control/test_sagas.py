@@ -79,10 +79,10 @@ def refusal(call, *arguments, **options):
     return refused.value
 
 
-def follow_advice(node, text):
+def follow_advice(node, text, *options):
     """Run the first command in the text."""
     words = shlex.split(re.search(r"thaiyyal-node ([^`,\n]+)", text)[1])
-    done = node.cli(*words)
+    done = node.cli(*words, *options)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -180,7 +180,7 @@ def test_a_compensated_execution_is_started_again_instead_of_retried(node, clien
     why = client.why(id)
     assert (why["writes"], why["to_change"] in error.detail) == ([], True)
     shop.statuses.clear()
-    again = follow_advice(node, node.cli("retry", id).stderr).split()[0]
+    again = follow_advice(node, node.cli("retry", id).stderr, "--yes").split()[0]  # It repeats `close`.
     assert client.wait(again).status == "completed"
     assert client.get(again, inputs=True).inputs == {"n": 1}
     assert shop.calls[-4:] == ["reserve", "pay", "ship", "close"]

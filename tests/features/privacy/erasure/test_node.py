@@ -74,7 +74,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     check(admin, admin.post("/v1/data/erasures", subject=ann, dry_run=True), "ErasurePreview")
     assert "data_shared" in data(f"erase {ann} --why request", 4)
 
-    done = json.loads(data(f"erase {ann.upper()} --why request --now --shared --json"))
+    done = json.loads(data(f"erase {ann.upper()} --why request --now --shared --json --yes"))
     assert (done["status"], done["erased"]["executions"], done["erased"]["items"]) == ("done", 4, 1)
     ended = admin.get("/v1/executions?status=terminated")["executions"]
     assert [admin.ended(each)["error"]["code"] for each in ended] == ["erased"] * done["terminated"]
@@ -115,7 +115,7 @@ def test_executions_under_legal_hold_stay_masked_in_the_history_until_it_is_rele
         return not any(admin.get(f"/v1/executions?text={each['id']}")["executions"] for each in executions)
 
     are_gone()
-    assert data(f"erase {bob} --why request --now", 7).splitlines()[-1] == transcribed()
+    assert data(f"erase {bob} --why request --now --yes", 7).splitlines()[-1] == transcribed()
     eventually(lambda: are_gone(other), what="retention", every_s=0.3)
     assert [admin.ended(each)["status"] for each in held] == ["completed"] * 3
     assert admin.inputs(held[0]) == {"email": "[personal, held]"}

@@ -143,7 +143,7 @@ def clerk(running: NodeProcess, client: SyncClient) -> Iterator[Callable[[str], 
 
         yield under
     with SyncClient(running.address, token=client.access.recover().text) as unbound:  # needs no approval
-        unbound.access.put_rules("")
+        unbound.access.put_rules("", remove_all=True)
 
 
 def unpacked(path: Path) -> tuple[Any, dict[str, bytes]]:

@@ -59,7 +59,7 @@ async def done(
 
 
 async def rules(node: ApprovalsNode, text: str) -> None:
-    await done(node, ROOT, "PUT", "/v1/access/rules", {"text": text})
+    await done(node, ROOT, "PUT", "/v1/access/rules", {"text": text, "remove_all": not text})
 
 
 async def register(node: ApprovalsNode, body: Any, status: int = 0, who: str = ART) -> Any:

@@ -380,9 +380,20 @@ def test_on_exhausted_pause_pauses_the_execution_and_newly_ready_steps():
     assert "execution_paused" in kinds(x, PAUSING)
 
 
+def test_resuming_is_refused_if_a_step_has_failed_since_the_leader_checked_for_in_doubt_writes():
+    machine, x, letter = fail_one_parallel_step(PAUSING)
+    machine.do(c.CheckedResume("x", "me", "", "k", checked=()))
+    assert (x.paused is not None, dead_letters_of(machine)) == (True, [letter])
+
+
 @pytest.mark.parametrize(
     "command",
-    [c.Resume("x", "me", "", "k"), c.RedriveDeadLettersCommand([1]), c.ResolveDeadLetterCommand(1, b"\x01")],
+    [
+        c.Resume("x", "me", "", "k"),
+        c.CheckedResume("x", "me", "", "k", checked=(1,)),
+        c.RedriveDeadLettersCommand([1]),
+        c.ResolveDeadLetterCommand(1, b"\x01"),
+    ],
 )
 def test_a_paused_execution_continues_when_resumed_or_when_its_dead_letter_is_handled(command):
     machine, x, _ = fail_one_parallel_step(PAUSING)

@@ -124,8 +124,10 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         return ""
       }
       const isEmpty = !text.replace(/\/\/.*/g, "").trim()
-      if (isEmpty && latest.rules.length && !window.confirm(removalPrompt(latest))) return ""
-      const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, body)
+      const removesAll = isEmpty && latest.rules.length > 0
+      if (removesAll && !window.confirm(removalPrompt(latest))) return ""
+      const sent = removesAll ? { ...body, remove_all: true } : body
+      const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, sent)
       discard()
       setDryRun(undefined)
       return saved.rules.length ? `Saved: ${pluralize(saved.rules.length, "rule")}` : "All rules removed"

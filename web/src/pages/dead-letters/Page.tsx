@@ -4,6 +4,7 @@ import { Inbox } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import type { Page } from ".."
 import { apiPath, type Json, post, type Problem, type StepError, type Write } from "../../api"
+import { postWithConsent } from "../../consent"
 import { uploadFilesIfLarge } from "../../files"
 import { ago, brief, count, formatTime, ms, duration, pluralize, sentence, shortId } from "../../format"
 import { sendable } from "../../json"
@@ -321,8 +322,8 @@ function DeadLetterPanel({
     ) : null
   const inputs = letter.item !== undefined ? { item: letter.item } : (letter.inputs ?? {})
   const [only] = Object.values(inputs)
-  const change = async (verb: string, body: unknown = {}) => {
-    await post(`${path}/${verb}`, body)
+  const change = async (verb: string, body: object = {}) => {
+    await postWithConsent(`${path}/${verb}`, body)
     onDone()
     onClose()
   }
@@ -334,7 +335,8 @@ function DeadLetterPanel({
   const decide = async () => {
     checkUnmasked(value, filledWith)
     const given = await uploadFilesIfLarge(value ?? null)
-    if (dialog === "edit") await change("redrive", { input: given })
+    if (dialog === "edit")
+      await change("redrive", { input: given, ...(editWarning(letter) && { repeat_writes: true }) })
     else if (dialog === "resolve") await change("resolve", { value: given })
     else await change("purge")
     return ACTIONS[dialog!].done
@@ -483,7 +485,7 @@ function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
     )
   }, [])
   const run = async () => {
-    await post(`/v1/dead-letters:${verb}`, { ...body, up_to: preview!.up_to })
+    await postWithConsent(`/v1/dead-letters:${verb}`, { ...body, up_to: preview!.up_to })
     onDone()
     return verb === "redrive" ? "Dead letters redriven" : "Dead letters purged"
   }
@@ -497,7 +499,7 @@ function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
               ? "Could not count the dead letters."
               : "Counting…"}{" "}
           {verb === "redrive"
-            ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys."
+            ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys, and you are asked before one is sent again."
             : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error. A purged compensation is given up, so its step is not undone."}
         </p>
         <ProblemNote problem={problem} />

@@ -12,6 +12,7 @@ import {
   type Json,
   post,
 } from "../../api"
+import { postWithConsent } from "../../consent"
 import { ShowButton } from "../../masks/RevealScope"
 import { runWithToast, Dialog } from "../../components/basics"
 import { Form } from "../../components/Form"
@@ -44,9 +45,9 @@ export function Actions({ execution, inputs, definition, states, step, onDone }:
   const [retrying, setRetrying] = useState<DiagnosisResponse>()
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
-    void runWithToast(done, () => post(apiPath("executions", execution.id, verb))).then(onDone)
+    void runWithToast(done, () => postWithConsent(apiPath("executions", execution.id, verb))).then(onDone)
   const { id, workflow_id, workflow_version: version } = execution
-  // A retry never changes the key of an in-doubt write, so it can go ahead if the writes cannot be listed.
+  // If the writes cannot be listed, the node still asks for consent before it resends one.
   const retry = async () => {
     const why = await get<DiagnosisResponse>(apiPath("executions", id, "why")).catch(() => undefined)
     if (why?.writes?.length) setRetrying(why)
@@ -153,7 +154,8 @@ function RetryDialog({
   onDone: () => void
 }) {
   const retry = async () => {
-    await post(apiPath("executions", id, "retry"))
+    const isShown = why.writes?.some(({ in_doubt, retry_key }) => in_doubt && retry_key)
+    await postWithConsent(apiPath("executions", id, "retry"), isShown ? { resend_unknown: true } : {})
     onDone()
     return RETRIED
   }

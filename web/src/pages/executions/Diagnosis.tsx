@@ -3,6 +3,7 @@
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
 import { apiPath, ENDED, type Execution, get, type Json, post, type Write } from "../../api"
+import { postWithConsent } from "../../consent"
 import { pluralize } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
@@ -299,7 +300,9 @@ function Remedy({
         <IfPermitted may="executions:operate">
           <button
             onClick={() =>
-              void runWithToast("Execution resumed", () => post(apiPath("executions", execution, "resume")))
+              void runWithToast("Execution resumed", () =>
+                postWithConsent(apiPath("executions", execution, "resume")),
+              )
             }
           >
             Resume

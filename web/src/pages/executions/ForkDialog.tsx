@@ -4,7 +4,8 @@
  */
 
 import { useMemo, useState } from "react"
-import { apiPath, type Definition, type Execution, type Json, post } from "../../api"
+import { apiPath, type Definition, type Execution, type Json } from "../../api"
+import { postWithConsent } from "../../consent"
 import { uploadFilesIfLarge } from "../../files"
 import { sendable } from "../../json"
 import { useQuery } from "../../live"
@@ -84,8 +85,9 @@ export default function ForkDialog({
   const keyFor = useIdempotencyKey()
   const fork = async () => {
     const sent = await body()
-    const made = await post<Execution>(apiPath("executions", execution.id, "fork"), {
+    const made = await postWithConsent<Execution>(apiPath("executions", execution.id, "fork"), {
       ...sent,
+      ...(forecast.own?.response?.writes_again.length && { repeat_writes: true }), // The dialog lists them.
       key: keyFor(sent),
     })
     go(["executions", made.id])

@@ -3,15 +3,8 @@
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import {
-  apiPath,
-  ENDED,
-  post,
-  type Problem,
-  type Status,
-  type ExecutionSummary,
-  ApprovalRequired,
-} from "../../api"
+import { apiPath, ENDED, type Problem, type Status, type ExecutionSummary, ApprovalRequired } from "../../api"
+import { postWithConsent } from "../../consent"
 import {
   ago,
   brief,
@@ -370,8 +363,8 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
     setLeft(waiting.length)
     const work = async () => {
       for (let row = waiting.pop(); row; row = waiting.pop()) {
-        await post(apiPath("executions", row.id, verb), { reason: "from the console" }).catch((problem) =>
-          problem instanceof ApprovalRequired ? ++waits : refused.push(problem),
+        await postWithConsent(apiPath("executions", row.id, verb), { reason: "from the console" }).catch(
+          (problem) => (problem instanceof ApprovalRequired ? ++waits : refused.push(problem)),
         )
         setLeft(waiting.length)
       }
@@ -405,7 +398,7 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
         disabled={left > 0}
         onClick={() =>
           void runWithToast("Dead letters redriven", () =>
-            Promise.all(rows.map(({ id }) => post("/v1/dead-letters:redrive", { execution: id }))),
+            Promise.all(rows.map(({ id }) => postWithConsent("/v1/dead-letters:redrive", { execution: id }))),
           ).then(onDone)
         }
       >

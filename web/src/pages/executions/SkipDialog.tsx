@@ -1,7 +1,8 @@
 /** The dialog that supplies a step's result instead of running the step. */
 
 import { useState } from "react"
-import { apiPath, type Json, post } from "../../api"
+import { apiPath, type Json } from "../../api"
+import { postWithConsent } from "../../consent"
 import { uploadFilesIfLarge } from "../../files"
 import { Dialog } from "../../components/basics"
 import { JsonField } from "../../components/fields/Fields"
@@ -25,7 +26,7 @@ export function SkipDialog({ execution, step, isInDoubt, onClose, onDone }: Skip
       path: step.path,
       reason: "from the console",
     }
-    await post(apiPath("executions", execution, "steps", step.id, "skip"), body)
+    await postWithConsent(apiPath("executions", execution, "steps", step.id, "skip"), body)
     onDone?.()
     return isInDoubt ? "Write resolved" : "Step skipped"
   }

@@ -1,6 +1,7 @@
 /** The confirmation before a delivery is sent again as a new execution. It lists the writes that will repeat. */
 
 import { apiPath, ENDED, type Execution, post } from "../../../api"
+import { postWithConsent } from "../../../consent"
 import { Dialog, More } from "../../../components/basics"
 import { Form, useIdempotencyKey } from "../../../components/Form"
 import { type Query, useQuery } from "../../../live"
@@ -30,7 +31,9 @@ export function ResendDialog({ webhook, delivery, onClose }: ResendDialogProps) 
   })
   const resend = async () => {
     const path = apiPath("webhooks", webhook, "deliveries", id, "resend")
-    go(["executions", (await post<Execution>(path, { key: idempotencyKeyOf(id) })).id])
+    const isShown = !!(preview.error || preview.data?.counts.writes_again)
+    const body = { key: idempotencyKeyOf(id), ...(isShown && { repeat_writes: true }) }
+    go(["executions", (await postWithConsent<Execution>(path, body)).id])
     return "Delivery resent"
   }
   return (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -44,7 +44,6 @@ from node.coordinator.interface.state import (
 )
 from node.coordinator.interface.views import ExecutionExplanation, ForkPreview, WriteView
 from node.errors import Forbidden, NotFound
-from node.features.executions.explanations.cleanup import resolve_command
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -64,6 +63,8 @@ class WriteReport(NamedTuple):
     is_partial: bool
     # the execution's own steps that have an in-doubt write, perhaps in a child
     steps_in_doubt: set[StepAtPath]
+    resent: list[WriteView]
+    """The in-doubt writes that are not repeatable, and that a retry would send. An unread child counts as one."""
 
 
 class _Child(NamedTuple):
@@ -74,14 +75,19 @@ class _Child(NamedTuple):
 
 
 async def report_writes(
-    coordinator: Coordinator, x: Execution, program: Program, dead_letter: DeadLetter | None = None
+    coordinator: Coordinator,
+    x: Execution,
+    program: Program,
+    dead_letter: DeadLetter | None = None,
+    *,
+    only: Callable[[AnyEntry], bool] | None = None,
 ) -> WriteReport:
-    """Return the report of an execution, or only of the step that waits as `dead_letter`."""
+    """Return the report of an execution, of the step that waits as `dead_letter`, or of the entries in `only`."""
     root = _ExecutionWrites(
-        coordinator.state, x, program, is_retried=x.status == "failed", dead_letter=dead_letter
+        coordinator.state, x, program, is_retried=x.status == "failed", dead_letter=dead_letter, only=only
     )
     writes, children = root.writes(), deque(root.children())
-    steps_in_doubt = root.steps_in_doubt()
+    steps_in_doubt, resent = root.steps_in_doubt(), root.resent()
     for _ in range(CHILDREN_MAX):
         if not children:
             break
@@ -90,9 +96,8 @@ async def report_writes(
             child, plan = await coordinator.executions.live_or_ended(link.execution_id)
         except (NotFound, Forbidden):  # It has expired, or the caller may not read it.
             if link.may_be_in_doubt and link.execution_id not in coordinator.state.executions:
-                writes.append(
-                    WriteView(execution_id=parent_id, step=link.step, path=link.path, in_doubt=True)
-                )
+                writes.append(_unread_child(parent_id, link))
+                resent += writes[-1:] if is_continued else ()
                 steps_in_doubt.add(root_step)
             continue
         if child.saga is not None and child.saga.restarted_as:  # It has restarted after its parent had ended.
@@ -102,10 +107,24 @@ async def report_writes(
         found = _ExecutionWrites(coordinator.state, child, Program(plan), is_retried=is_retried)
         writes += found.writes()
         children += found.children(root_step)
+        if is_retried:
+            resent += found.resent()
+        elif is_continued and child.ending and not child.status and found.may_end_in_doubt():
+            resent.append(_unread_child(parent_id, link))  # It would be continued as soon as it has ended.
         if found.steps_in_doubt():
             steps_in_doubt.add(root_step)
     writes.sort(key=lambda write: not write.in_doubt)
-    return WriteReport(writes[:WRITES_MAX], len(writes) > WRITES_MAX or bool(children), steps_in_doubt)
+    resent += [
+        _unread_child(each.parent_id, each.link)
+        for each in children
+        if each.is_continued and each.link.may_be_in_doubt
+    ]
+    is_partial = len(writes) > WRITES_MAX or bool(children)
+    return WriteReport(writes[:WRITES_MAX], is_partial, steps_in_doubt, resent[:WRITES_MAX])
+
+
+def _unread_child(parent_id: str, link: ChildLink) -> WriteView:
+    return WriteView(execution_id=parent_id, step=link.step, path=link.path, in_doubt=True)
 
 
 def with_writes(why: ExecutionExplanation, report: WriteReport) -> ExecutionExplanation:
@@ -143,6 +162,12 @@ def with_steps_in_doubt(forecast: ForkPreview, report: WriteReport) -> ForkPrevi
     return replace(forecast, writes_again=writes, lines=[*forecast.lines, *lines])
 
 
+def resolve_command(x: Execution, step: str, path: tuple[int, ...]) -> str:
+    """Return the command that resolves an in-doubt write, without the option that states the finding."""
+    iteration = f" --path {','.join(map(str, path))}" if path else ""
+    return f"thaiyyal-node executions resolve {x.id} {shlex.quote(step)}{iteration}"
+
+
 class _ExecutionWrites:
     """The writes and children of one execution. `is_retried` means that the whole execution would run again."""
 
@@ -154,6 +179,7 @@ class _ExecutionWrites:
         *,
         is_retried: bool,
         dead_letter: DeadLetter | None = None,
+        only: Callable[[AnyEntry], bool] | None = None,
     ) -> None:
         self._x = x = with_retry_state(state, x, program)
         self._entries = x.retry_state or RetryState()
@@ -171,12 +197,23 @@ class _ExecutionWrites:
         is_blocked = x.saga is not None and x.saga.waits_for == PERSON
         self._blocking = {key for key, _ in blocking_writes(x, program)} if is_blocked else set()
         self._is_selected = (
-            belongs_to(program, dead_letter.segment, dead_letter.path) if dead_letter is not None else None
+            belongs_to(program, dead_letter.segment, dead_letter.path) if dead_letter is not None else only
         )
 
     def writes(self) -> list[WriteView]:
         """Return the in-doubt writes and then the unsent ones, up to `WRITES_MAX` + 1 in total."""
         return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
+
+    def resent(self) -> list[WriteView]:
+        """Return the in-doubt writes that would be sent again and are not repeatable, up to `WRITES_MAX`."""
+        program = self._program
+        repeatable = {program.last_steps[each.index] for each in program.segments if each.repeatable}
+        found = (write for write in self._in_doubt() if write.retry_key and write.step not in repeatable)
+        return list(islice(found, WRITES_MAX))
+
+    def may_end_in_doubt(self) -> bool:
+        """Return whether a live execution has a write that is in doubt, or that may be running."""
+        return bool(self._entries.in_doubt or (self._x.active and any(self._program.writes)))
 
     def steps_in_doubt(self) -> set[StepAtPath]:
         """Return the steps whose own write is in doubt."""

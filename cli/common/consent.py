@@ -1,0 +1,34 @@
+"""Asks for the consent that a node requires before it repeats a write or removes all rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+import click
+
+from cli.common.options import confirm
+from cli.ui.hints import with_node
+from cli.ui.output import one_line
+from thaiyyal.errors import ApiError
+
+T = TypeVar("T")
+
+CONSENT_REQUIRED: Final = "consent_required"
+RESEND_UNKNOWN: Final = "--resend-unknown"
+
+resend_unknown_option = click.option(
+    RESEND_UNKNOWN, is_flag=True, help="Send in-doubt writes again, with the same idempotency keys."
+)
+
+
+def with_consent(send: Callable[[bool], T], yes: bool, *, flag: str = "--yes") -> T:
+    """Return `send(yes)`. If the node requires consent, confirm the effect that it describes, and call `send(True)`."""
+    try:
+        return send(yes)
+    except ApiError as error:
+        if yes or error.code != CONSENT_REQUIRED:
+            raise
+        effect = with_node(one_line(error.detail))
+    confirm(f"{effect[:1].upper()}{effect[1:]}.\nContinue?", False, flag=flag)
+    return send(True)
