@@ -23,6 +23,7 @@ from cli.common.options import (
     yes_option,
 )
 from cli.ui.output import age_text, count_text, note, one_line, print_json, print_table
+from cli.ui.paging import note_truncated
 from node.authorization.messages import SANDBOX_NOTE, format_policy_names
 from node.authorization.permissions import ROLES as ROLE_NAMES
 from node.authorization.permissions import Permission
@@ -112,6 +113,8 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
             drops=("LAST", "TIMES"),
         )
         note(covers)
+        if (others := found.get("changes_total", 0) - len(found["changes"])) > 0:
+            note_truncated(f"{others:,} other calls would have had a different result too")
     else:
         none = "no call" if steps is not None and steps["changes"] else "nothing"
         note(f"{none} would have had a different result; checked {covers}")

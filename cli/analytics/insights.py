@@ -27,6 +27,7 @@ from cli.analytics.formatting import (
 from cli.common.options import json_option, node_option
 from cli.ui.hints import repeat_command_with
 from cli.ui.output import count_text, note, one_line, print_json
+from cli.ui.paging import note_limit_reached
 from thaiyyal.api.analytics.queries import JsonObject, Period
 
 KINDS: Final = {
@@ -222,12 +223,7 @@ def anomalies_command(
         print_anomalies(found)
     if workflow is not None and not found["hours_judged"] + found["hours_without_past"]:
         report_if_unknown(addresses, workflow)
-    if not as_json and found["found"] > limit:
-        more = repeat_command_with("--limit", str(min(_anomalies_max, found["found"])))
-        note(
-            f"showing {limit} of {found['found']:,}; "
-            + (more if limit < _anomalies_max else "narrow the period")
-        )
+    note_limit_reached(found["found"] > limit)
     print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 

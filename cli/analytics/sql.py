@@ -19,6 +19,7 @@ from cli.common import exits
 from cli.common.files import read_text
 from cli.common.options import InputPairs, complete_file_path, json_option, node_option, parse_pairs
 from cli.ui.output import note, print_json, print_table, strip_control_chars
+from cli.ui.paging import note_truncated
 from node.language.v2.formats.csv_writing import write_table
 from thaiyyal.api.analytics.queries import Analytics, Rows
 from thaiyyal.files import in_json
@@ -225,6 +226,8 @@ def workflows_command(addresses: list[str], as_json: bool) -> None:
       thaiyyal-node analytics workflows
     """
     found = call_analytics(addresses, lambda analytics: analytics.workflows())
+    if found.get("truncated"):
+        note_truncated('thaiyyal-node analytics sql "select workflow, count(*) from executions group by 1"')
     if as_json:
         print_json(found)
     elif not found["workflows"]:

@@ -31,8 +31,8 @@ from cli.common.options import (
 )
 from cli.privacy.retention import class_command, format_counts, hold_command
 from cli.ui import wait_notices
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from cli.ui.paging import note_next_page
 from thaiyyal.api.privacy.erasure import Erasure, ErasureCounts, ErasurePreview, Scrub
 from thaiyyal.client import Client
 
@@ -135,6 +135,7 @@ def list_command(
     found, next_cursor = call_node(
         addresses, lambda client: client.erasure.list(only_open=only_open, limit=limit, cursor=cursor)
     )
+    note_next_page(next_cursor)
     if as_json:
         print_json({"items": list(map(asdict, found)), "cursor": next_cursor})
         return
@@ -152,8 +153,6 @@ def list_command(
         for each in found
     ]
     print_table(("ID", "STATUS", "REQUESTED", "REASON", "DETAIL"), rows)
-    if next_cursor is not None:
-        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
 
 @erasures_command.command("show")

@@ -11,8 +11,8 @@ from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, confirm, cursor_option, json_option, node_option, yes_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from cli.ui.paging import note_next_page
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
 
 _AS_HISTORY: Final = "history"
@@ -153,6 +153,7 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
     holds, next_cursor = call_node(
         addresses, lambda client: client.erasure.legal_holds(limit=limit, cursor=cursor)
     )
+    note_next_page(next_cursor)
     if as_json:
         print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
         return
@@ -166,8 +167,6 @@ def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bo
         (each.name, _hold_target_text(each), age_text(each.at), each.by, one_line(each.why)) for each in holds
     ]
     print_table(("NAME", "COVERS", "CREATED", "BY", "REASON"), rows)
-    if next_cursor is not None:
-        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
 
 @hold_command.command("set")

@@ -14,8 +14,8 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import live_console, note, one_line, print_json, print_table, size_text
+from cli.ui.paging import note_next_page
 from thaiyyal.api.privacy.subject_requests import JsonObject, ProgressCallback
 from thaiyyal.client import Client
 
@@ -62,6 +62,8 @@ def find_command(
     found = dict(
         call_node(addresses, lambda client: client.subject_requests.find(subject, limit=limit, cursor=cursor))
     )
+    if as_json or as_list or cursor:  # The totals cover all pages.
+        note_next_page(found["cursor"])
     if not as_json:
         if as_list or cursor:
             _print_items(found)
@@ -285,8 +287,6 @@ def _print_items(found: JsonObject) -> None:
         note("no classified data" if "totals" in found else "no more results")
     if "totals" in found:
         _note_hidden(found["totals"])
-    if found["cursor"] is not None:
-        note(f"more: {repeat_command_with('--cursor', found['cursor'])}")
 
 
 def _print_unclassified(found: JsonObject) -> None:

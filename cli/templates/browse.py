@@ -10,8 +10,8 @@ import click
 from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import json_text, note, one_line, print_json, print_table, strip_control_chars, value_text
+from cli.ui.paging import note_next_page
 from thaiyyal.api.templates.calls import JsonObject
 
 template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")
@@ -67,6 +67,7 @@ def search_command(
             cursor=cursor,
         ),
     )
+    note_next_page(page["next_cursor"])
     if as_json:
         print_json(page)
         return
@@ -90,8 +91,6 @@ def search_command(
     print_table(("TEMPLATE", "TITLE", "SYSTEMS"), rows, drops=("SYSTEMS",), whole=("TEMPLATE",))
     if page["partial"]:
         note("no template matches all of these words; showing partial matches")
-    if page["next_cursor"]:
-        note(f"more: {repeat_command_with('--cursor', page['next_cursor'])}")
     note(f"try one: thaiyyal-node templates test {rows[0][0]}")
 
 

@@ -12,6 +12,7 @@ from click.shell_completion import CompletionItem
 from cli.common.node_calls import call_node
 from cli.common.options import missing_inputs
 from node.language.loading.source import WorkflowSource
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, RetrySettings
 
 T = TypeVar("T")
@@ -38,11 +39,11 @@ def _name_argument(
 
 
 async def _schedules(client: Client) -> dict[str, str]:
-    return {each.name: each.in_words for each in (await client.schedules.list(limit=500))[0]}
+    return {each.name: each.in_words async for each in iterate_pages(client.schedules.list)}
 
 
 async def _webhooks(client: Client) -> dict[str, str]:
-    return {each.name: each.definition["workflow"] for each in (await client.webhooks.list(limit=500))[0]}
+    return {each.name: each.definition["workflow"] async for each in iterate_pages(client.webhooks.list)}
 
 
 async def _calendars(client: Client) -> dict[str, str]:

@@ -23,7 +23,7 @@ from urllib.parse import quote, urlencode
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import computed, decode, decode_all
-from thaiyyal._transport.paging import get_pages, page_query
+from thaiyyal._transport.paging import Listing, get_pages, page_query
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.models import Execution, Write, parse_execution
 
@@ -114,11 +114,12 @@ class DeadLetterCalls:
         response = await self._connection.call("GET", "/v1/dead-letters", query=query)
         return decode_all(DeadLetter, response["dead_letters"]), response["cursor"]
 
-    async def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
-        """Group dead letters by similar failures, largest group first."""
+    async def groups(self, *, limit: int = 100, **filters: Any) -> Listing[DeadLetterGroup]:
+        """Group dead letters by similar failures, largest first. The result's `truncated` is true if there are more."""
         query = _query(filters) | {"limit": str(limit)}
         response = await self._connection.call("GET", "/v1/dead-letters:groups", query=query)
-        return decode_all(DeadLetterGroup, response["groups"])
+        groups = decode_all(DeadLetterGroup, response["groups"])
+        return Listing(groups, response["groups_total"] > len(groups))
 
     async def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
         """Return a dead letter, optionally with its step's `inputs`. Once handled, it fails with `not_found`."""

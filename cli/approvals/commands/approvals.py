@@ -50,7 +50,9 @@ from cli.ui.output import (
     print_table,
     report_result,
 )
+from cli.ui.paging import note_truncated
 from cli.ui.wait_notices import waiting_for
+from thaiyyal._transport.paging import Listing
 from thaiyyal.api.approvals.decisions import Approval, ChangeRequest, parse_approval_id
 from thaiyyal.api.approvals.details import ApprovalDetails, parse_approval_step_id
 from thaiyyal.client import ApiError, Client, Execution
@@ -116,7 +118,7 @@ def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
       thaiyyal-node approvals list
     """
 
-    async def request(client: Client) -> tuple[Sequence[ChangeRequest], Sequence[Approval]]:
+    async def request(client: Client) -> tuple[Sequence[ChangeRequest], Listing[Approval]]:
         calls, approvals = await client.approvals.list(all=everything)
         if as_json:
             return calls, approvals
@@ -124,9 +126,17 @@ def list_command(everything: bool, addresses: list[str], as_json: bool) -> None:
         return [*await asyncio.gather(*first), *calls[_DETAILED_REQUESTS_MAX:]], approvals
 
     calls, approvals = call_node(addresses, request)
+    if approvals.truncated:
+        note_truncated("only the newest 200 are shown until all nodes are upgraded")
     if as_json:
         found = [{"id": each.id, "question": each.details_id, **each.raw} for each in approvals]
-        print_json({"decisions": [dict(each.raw) for each in calls], "approvals": found})
+        print_json(
+            {
+                "decisions": [dict(each.raw) for each in calls],
+                "approvals": found,
+                "truncated": approvals.truncated,
+            }
+        )
     elif calls or approvals:
         _print_list(calls, approvals)
     else:

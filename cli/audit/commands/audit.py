@@ -25,8 +25,8 @@ from cli.common import exits
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.time_options import before_option, datetime_from_ms, since_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import note, print_json, print_table
+from cli.ui.paging import note_next_page
 from cli.ui.wait_notices import explained_waits
 from thaiyyal.api.audit.log import Record
 from thaiyyal.client import ApiError, Client
@@ -63,6 +63,7 @@ def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
       thaiyyal-node audit list --refused
     """
     records, more = call_node(addresses, lambda client: _search(client, **wanted))
+    note_next_page(more)
     if as_json:
         print_json({"records": list(records), "cursor": more})
         return
@@ -85,8 +86,6 @@ def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
         )
     else:
         note("no records")
-    if more:
-        note(f"more: {repeat_command_with('--cursor', str(more))}")
     _note_other_partitions(addresses, wanted)
 
 

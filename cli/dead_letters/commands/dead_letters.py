@@ -29,7 +29,6 @@ from cli.common.options import (
 from cli.common.read_options import why_option
 from cli.executions.batch_changes import change_each, report_unchanged
 from cli.executions.write_advice import write_lines
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import (
     age_text,
     note,
@@ -41,6 +40,7 @@ from cli.ui.output import (
     strip_control_chars,
     value_text,
 )
+from cli.ui.paging import note_limit_reached, note_next_page
 from thaiyyal.api.dead_letters import DeadLetter, DeadLetterBulkResult, DeadLetterGroup
 from thaiyyal.client import Client, Execution
 
@@ -105,6 +105,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         addresses,
         lambda client: client.dead_letters.list(limit=limit, cursor=cursor, **_active_filters(filters)),
     )
+    note_next_page(more)
     if as_json:
         print_json({"dead_letters": [dict(dead_letter.raw) for dead_letter in dead_letters], "cursor": more})
         return
@@ -112,8 +113,6 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         note("no dead letters" + (" match" if _active_filters(filters) or cursor else ""))
         return
     _print_dead_letters(dead_letters)
-    if more:
-        note(f"more: {repeat_command_with('--cursor', more)}")
 
 
 def _print_dead_letters(dead_letters: tuple[DeadLetter, ...]) -> None:
@@ -165,12 +164,14 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
     Example:
       thaiyyal-node dead-letters groups --newer-than 1d
     """
-    groups: tuple[DeadLetterGroup, ...] = call_node(
+    groups = call_node(
         addresses, lambda client: client.dead_letters.groups(limit=limit, **_active_filters(filters))
     )
+    note_limit_reached(groups.truncated)
     if as_json:
         names = DeadLetterGroup.__dataclass_fields__
-        print_json({"groups": [{name: getattr(group, name) for name in names} for group in groups]})
+        found = [{name: getattr(group, name) for name in names} for group in groups]
+        print_json({"groups": found, "truncated": groups.truncated})
         return
     if not groups:
         note("no dead letters" + (" match" if _active_filters(filters) else ""))

@@ -15,8 +15,8 @@ import click
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import strong_option, why_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, execution_duration_text, note, print_json, print_table, status_text
+from cli.ui.paging import note_next_page
 from thaiyyal.client import Status
 
 PARENT = "executions"
@@ -62,6 +62,7 @@ def command(
             status=status, workflow=workflow, tag=pair, business_key=business_key, limit=limit, cursor=cursor
         ),
     )
+    note_next_page(page.cursor)
     if as_json:
         print_json({"executions": [asdict(item) for item in page.executions], "cursor": page.cursor})
         return
@@ -91,5 +92,3 @@ def command(
         ],
         drops=("DURATION", "STEPS"),
     )
-    if page.cursor:
-        note(f"more: {repeat_command_with('--cursor', page.cursor)}")

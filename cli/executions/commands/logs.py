@@ -18,6 +18,7 @@ from rich.text import Text
 from cli.common.options import json_option, node_option
 from cli.common.read_options import open_client, why_option
 from cli.ui.output import note, out_console, print_json_line
+from cli.ui.paging import note_truncated
 from thaiyyal.api.executions.step_logs import StepLine, StepLines
 
 SECTION = "Everyday commands"
@@ -44,6 +45,8 @@ def command(execution_id: str, follow: bool, step: str | None, addresses: list[s
     lines = asyncio.run(work())
     for line in () if follow else lines:
         _show(line, as_json=as_json)
+    if lines.omitted and not follow:
+        note_truncated(f"{lines.omitted:,} earlier lines are not shown; --follow prints all lines")
     for missing in lines.missing:
         note(f"warning: logs may be missing. {missing.message}")
     if not lines and not lines.missing and not as_json:

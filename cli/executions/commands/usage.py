@@ -16,6 +16,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_day
 from cli.ui.output import print_json, print_table, size_text
+from cli.ui.paging import note_limit_reached
 
 PARENT = "cost"
 
@@ -53,6 +54,7 @@ def command(
             by=by, since=since, until=until, workflow=workflow, tenant=tenant, limit=limit
         ),
     )
+    note_limit_reached(found.get("truncated", False))
     if as_json:
         print_json(dict(found))
         return

@@ -10,8 +10,8 @@ from cli.common.files import json_or_text
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import json_text, note, print_json, print_table
+from cli.ui.paging import note_next_page
 from thaiyyal.api.kv import Value
 
 SECTION = "Build"
@@ -116,6 +116,7 @@ def list_command(
     values, next_cursor = call_node(
         addresses, lambda client: client.kv.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
     )
+    note_next_page(next_cursor)
     if as_json:
         print_json({"items": list(map(_object, values)), "cursor": next_cursor})
         return
@@ -127,8 +128,6 @@ def list_command(
         return
     rows = [(value.key, value.revision, value.changed_at, json_text(value.value)) for value in values]
     print_table(("KEY", "REVISION", "CHANGED", "VALUE"), rows)
-    if next_cursor is not None:
-        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
 
 
 @command.command("delete")

@@ -14,6 +14,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.partitions.output import move_text
 from cli.ui.output import note, one_line, print_json, print_table, report_result
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.partitions import Tenant
 from thaiyyal.client import Client
 
@@ -37,12 +38,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     """
 
     async def request(client: Client) -> list[Tenant]:
-        page, cursor = await client.tenants.list(limit=500)
-        tenants = list(page)
-        while cursor is not None:
-            page, cursor = await client.tenants.list(limit=500, cursor=cursor)
-            tenants += page
-        return tenants
+        return [each async for each in iterate_pages(client.tenants.list)]
 
     tenants = call_node(addresses, request)
     if as_json:

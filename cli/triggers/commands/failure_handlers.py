@@ -14,6 +14,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.ui.output import note, print_json, print_table, report_result
+from cli.ui.paging import note_truncated
 
 PARENT = "workflows"
 
@@ -31,6 +32,8 @@ def list_command(addresses: list[str], as_json: bool) -> None:
       thaiyyal-node workflows failure-handlers list
     """
     found = call_node(addresses, lambda client: client.failure_handler.get())
+    if found.truncated:
+        note_truncated(f"only the oldest {len(found.unhandled)} unhandled failures are shown")
     if as_json:
         print_json(asdict(found))
         return

@@ -47,6 +47,8 @@ from node.features.analytics.sql_response import SqlResponse
 from node.features.analytics.store.catalog import DamagedFile
 from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, OmitIfEmpty, Timestamp, from_fields
 
+_WORKFLOWS_MAX: Final = 1000
+
 TAG: Final = api_helpers.TAG
 TAG_ABOUT: Final = "Query finished executions as tables: SQL, time breakdowns, paths, SLOs and exports."
 
@@ -67,6 +69,7 @@ class AnalyticsWorkflows(Struct, frozen=True):
     """The workflows and imported logs that have rows in the tables."""
 
     workflows: list[WorkflowExtent]
+    truncated: Annotated[bool, Doc("Whether workflows with fewer executions are omitted.")]
     freshness: Flattened[Freshness]
 
 
@@ -133,8 +136,10 @@ async def get_tables(call: Call) -> Annotated[Sequence[TableSchema], Envelope("A
 async def get_workflows(call: Call) -> AnalyticsWorkflows:
     """List the workflows and imported logs in the tables, up to the 1,000 with the most executions."""
     call.query()
-    found = await query_analytics(call, ListAnalyticsWorkflows())
-    return AnalyticsWorkflows(found.value, found.freshness)
+    found = await query_analytics(call, ListAnalyticsWorkflows(_WORKFLOWS_MAX + 1))
+    return AnalyticsWorkflows(
+        found.value[:_WORKFLOWS_MAX], len(found.value) > _WORKFLOWS_MAX, found.freshness
+    )
 
 
 @Route(

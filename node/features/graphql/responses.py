@@ -46,5 +46,6 @@ def encode_response(result: GraphqlResult, cursor: str = "") -> bytes:
         parts.append(b'"errors":%b' % result.errors)
     if result.cost is not None:
         cursor_field = b',"cursor":"%b"' % cursor.encode() if cursor else b""
-        parts.append(b'"extensions":{"cost":%d%b}' % (result.cost, cursor_field))
+        truncated = b',"truncated":%b' % msgspec.json.encode(result.truncated) if result.truncated else b""
+        parts.append(b'"extensions":{"cost":%d%b%b}' % (result.cost, cursor_field, truncated))
     return b"{%b}" % b",".join(parts)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from typing import Any, Final, Literal, NotRequired, TypedDict
 
 from thaiyyal import Code, StepContext, StepFailed, step_type
-from thaiyyal_kit.bounds import check_limit, invalid
+from thaiyyal_kit.bounds import check_limit, invalid, result_bytes_max, rows_max, too_large
 from thaiyyal_kit.values import read_json
 from thaiyyal_redis.connection import Redis
 from thaiyyal_redis.values import answer_to, bounded, plain, words_of
@@ -158,12 +159,14 @@ async def add(
 
 
 @step_type("redis.keys", effect="read")
-async def keys(*, connection: Redis, pattern: str = "*", limit: int = 1000, after: str | None = None) -> Keys:
-    """Lists keys one page at a time, without blocking the server.
+async def keys(
+    *, connection: Redis, pattern: str = "*", limit: int | None = None, after: str | None = None
+) -> Keys:
+    """Lists keys, without blocking the server.
 
     Args:
         pattern: A glob pattern, such as `cart:*`.
-        limit: The approximate number of keys on a page.
+        limit: The approximate page size. Without it, the step fails if there are more than 10,000 keys.
         after: The `next` value of the previous page.
     """
     check_limit(limit)
@@ -171,10 +174,14 @@ async def keys(*, connection: Redis, pattern: str = "*", limit: int = 1000, afte
         raise invalid("after is not the `next` of a page of keys")
     found: dict[bytes, None] = {}
     cursor, own = (after or "0").encode(), connection.keys_prefix.encode()
-    for _ in range(scans_max):
-        cursor, some = await connection.ask("SCAN", cursor, "MATCH", pattern, "COUNT", limit - len(found))
+    for _ in range(scans_max) if limit else itertools.count():
+        count = limit - len(found) if limit else 1000
+        cursor, some = await connection.ask("SCAN", cursor, "MATCH", pattern, "COUNT", count)
         found |= dict.fromkeys(each for each in some if not (own and each.startswith(own)))
-        if cursor == b"0" or 2 * len(found) > limit or sum(map(len, found)) > 1 << 20:
+        size = sum(map(len, found))
+        if not limit and (len(found) > rows_max or size > result_bytes_max):
+            raise too_large("the list", "give a narrower pattern, or take pages with limit and after")
+        if cursor == b"0" or (limit and (2 * len(found) > limit or size > 1 << 20)):
             break
     return {"keys": plain(list(found)), "next": None if cursor == b"0" else cursor.decode()}
 

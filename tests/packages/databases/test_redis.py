@@ -166,6 +166,11 @@ async def test_large_replies_are_rejected_and_keys_are_paged(run, cache):
     while pages[-1]["next"]:
         pages.append(await run(redis.keys, limit=20, after=pages[-1]["next"]))
     assert (len({key for page in pages for key in page["keys"]}), len(pages) > 2) == (102, True)
+    await cache.ask("MSET", *(word for n in range(3000) for word in (f"m{n}", n)))
+    whole = await run(redis.keys, pattern="m*")
+    assert (len(whole["keys"]), whole["next"]) == (3000, None)
+    await cache.ask("MSET", *(word for n in range(3000, 10_001) for word in (f"m{n}", n)))
+    assert (await failure(run(redis.keys, pattern="m*"))).code == "result_too_large"
 
 
 async def test_the_reply_to_a_cancelled_step_reaches_no_other_step(run, cache):

@@ -366,7 +366,10 @@ def by_graphql_core(text: str, variables: dict, node):
             return paired(
                 how.get(found, arguments) if how.get else found.get(how.prop), selected, info.return_type
             )
-        reading, answers = how.read(found, ResolverContext(selected, arguments, lambda: True, [])), None
+        reading, answers = (
+            how.read(found, ResolverContext(selected, arguments, lambda: True, [], set())),
+            None,
+        )
         try:
             while True:
                 answers = list(map(answer, reading.send(answers)))

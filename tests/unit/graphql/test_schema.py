@@ -83,7 +83,8 @@ def test_every_cursor_paginated_list_is_a_connection() -> None:
         for name, (_, entry) in OPERATIONS.items()
         if any(each["name"] == "cursor" for each in entry.get("parameters", ()))
     }
-    assert with_cursor <= PAGED.keys()
+    # The cursor of `listDecisions` continues two lists, so it is an ordinary argument and field.
+    assert with_cursor - PAGED.keys() == {"listDecisions"}
 
 
 def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:

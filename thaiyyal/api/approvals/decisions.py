@@ -28,7 +28,8 @@ from urllib.parse import quote
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
-from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.paging import Listing, get_pages
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.approvals.details import (
     ApprovalDetails,
@@ -166,16 +167,20 @@ class ApprovalCalls:
     def __init__(self, connection: ClusterConnection) -> None:
         self._connection = connection
 
-    async def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
-        """Return the caller's newest 200 change requests and newest 200 approvals.
+    async def list(self, *, all: bool = False) -> tuple[Listing[ChangeRequest], Listing[Approval]]:
+        """Return all of the caller's change requests and approvals, newest first.
 
         These are the requests that the caller sent or can approve, and the approvals that the caller may decide. `all`
-        includes requests that have ended.
+        includes requests that have ended. A cluster below feature level 21 returns only 200 of each, and `truncated` is
+        then true.
         """
-        response = await self._connection.call("GET", "/v1/decisions", query={"all": "1"} if all else None)
-        return decode_all(ChangeRequest, response["decisions"]), decode_all(
-            Approval, response.get("approvals", ())
-        )
+        query = {"all": "1"} if all else {}
+        found = [page async for page in get_pages(self._connection, "/v1/decisions", query)]
+        requests = [decode(ChangeRequest, each) for page in found for each in page["decisions"]]
+        approvals = [decode(Approval, each) for page in found for each in page.get("approvals", ())]
+        # Earlier releases do not send the field.
+        is_truncated = found[-1].get("truncated", 200 in (len(requests), len(approvals)))
+        return Listing(requests, is_truncated), Listing(approvals, is_truncated)
 
     async def get(self, request: str) -> ChangeRequest:
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""

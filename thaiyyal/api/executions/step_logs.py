@@ -38,13 +38,19 @@ class MissingLogs:
 
 
 class StepLines(tuple[StepLine, ...]):
-    """A tuple of lines. Its attribute `missing` lists the reasons why it may be incomplete."""
+    """A tuple of lines.
+
+    `missing` lists the reasons why lines may have been lost. `omitted` counts the lines before the last 10,000, which
+    only `follow_logs` returns.
+    """
 
     missing: tuple[MissingLogs, ...] = ()
+    omitted: int = 0
 
 
 def parse_step_lines(response: Mapping[str, Any]) -> StepLines:
     """Convert a response of the API. Earlier releases do not report missing lines."""
     lines = StepLines(map(parse_step_line, response["lines"]))
     lines.missing = decode_all(MissingLogs, response.get("missing", ()))
+    lines.omitted = response["omitted"]
     return lines

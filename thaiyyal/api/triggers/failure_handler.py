@@ -28,6 +28,8 @@ class FailureHandler:
     unhandled: tuple[UnhandledFailure, ...]
     given_up: int
     last_given_up: str | None
+    truncated: bool = False
+    """Whether `unhandled` omits newer failures."""
 
 
 class FailureHandlerCalls:

@@ -24,7 +24,7 @@ from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all, json_key
-from thaiyyal._transport.paging import all_items, page_query
+from thaiyyal._transport.paging import Listing, all_items, page_query
 from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus
 from thaiyyal.files import File
 from thaiyyal.models import Execution, parse_execution
@@ -78,7 +78,7 @@ class Schedule:
     """A schedule and its status.
 
     - `last_without_run`: the latest log entry, if it did not start a run.
-    - `running`: the ids of the running executions.
+    - `running`: the ids of the ten oldest running executions. `running_total` counts all of them.
     - `waiting`: the number of runs that have not started.
     - `webhook_url`: the webhook URL, which is shown only to callers who may edit the schedule.
     """
@@ -102,6 +102,7 @@ class Schedule:
     trigger: MessageTriggerStatus | None = None
     backlog: int = 0
     """The number of `waiting` runs that are webhook deliveries or events delayed by a pause."""
+    running_total: int = 0
 
     webhook_url = RenamedField[str | None]()
 
@@ -194,8 +195,8 @@ class ScheduleCalls:
         start: TimeInput | None = None,
         until: TimeInput | None = None,
         limit: int | None = None,
-    ) -> tuple[ScheduledTime, ...]:
-        """List the next ten scheduled times, or up to 500 with `until`.
+    ) -> Listing[ScheduledTime]:
+        """List the next ten scheduled times, or up to 500 with `until`. The result's `truncated` is true if more follow.
 
         A date as `until` includes that whole day. `start` may be in the past, but the current definition is always
         used.
@@ -205,7 +206,7 @@ class ScheduleCalls:
         if limit is not None:
             query["limit"] = str(limit)
         response = await self._connection.call("GET", _path(name, "next"), query=query)
-        return decode_all(ScheduledTime, response["items"])
+        return Listing(decode_all(ScheduledTime, response["items"]), response.get("truncated", False))
 
     async def preview(
         self,

@@ -30,7 +30,7 @@ class Webhook:
 
     - `url`: the secret URL. Lists omit it, and so do responses to callers who may not edit the webhook. It is only a
       path if the cluster has no public URL.
-    - `running`: the ids of the ten oldest running executions.
+    - `running`: the ids of the ten oldest running executions. `running_total` counts all of them.
     - `waiting`: the number of queued executions, of which a pause has delayed `backlog`.
     """
 
@@ -47,6 +47,7 @@ class Webhook:
     backlog: int
     url: str | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    running_total: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,8 @@
 
 import { CalendarClock, Inbox, type LucideIcon, Webhook, Zap } from "lucide-react"
 import { useMemo } from "react"
+import { get } from "../api"
+import { allPages } from "../components/allPages"
 import { useQuery } from "../live"
 import { triggerTypeOf } from "../pages/triggers/message-triggers/types"
 import type { Schedule, When } from "../pages/triggers/schedules/types"
@@ -26,12 +28,14 @@ export const TRIGGER_KINDS: Record<TriggerKind, { label: string; icon: LucideIco
 export const triggerKindOf = (when: When): TriggerKind =>
   "hook" in when ? "webhook" : "event" in when ? "event" : triggerTypeOf(when) ? "message" : "schedule"
 
+const getAll = allPages(get)
+
 /** Return the workflow's triggers, kept up to date. The list is empty for users who may not read triggers. */
 export function useWorkflowTriggers(workflowId: string | null): { triggers: Trigger[]; reload(): void } {
   const mayRead = usePermission("executions:read")
   const { data, reload } = useQuery<{ items: Schedule[] }>(
     workflowId && mayRead ? `/v1/schedules?limit=500&workflow=${encodeURIComponent(workflowId)}` : null,
-    { gap_ms: 1000 },
+    { gap_ms: 1000, by: getAll },
   )
   // Serialized, so that the array changes only if a trigger does, and not with every execution.
   const text = JSON.stringify(

@@ -30,7 +30,7 @@ from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.coordinator.interface.access import ALL, PolicyText
 from node.errors import AgreementNeeded, ThaiyyalError
-from node.features.access.policies.impact_analysis import find_changed_decisions
+from node.features.access.policies.impact_analysis import CHANGES_LISTED_MAX, find_changed_decisions
 from node.features.access.policies.queries import (
     GRANT_S_MAX,
     ExplainAuthorization,
@@ -173,8 +173,9 @@ async def plan_rules(call: Call, body: PlanBody) -> PolicyPlan:
                 after=each.after.answer,
                 rules=each.after.rules or each.before.rules,
             )
-            for each in found
+            for each in found[:CHANGES_LISTED_MAX]
         ],
+        changes_total=len(found),
     )
 
 

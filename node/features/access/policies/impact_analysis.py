@@ -31,7 +31,7 @@ _SCANNED_MAX: Final = 200_000
 """The maximum number of records to scan. They take about half a second of the leader's time, in slices."""
 _SLICE: Final = 1_000
 _KINDS_MAX: Final = 5_000
-_SHOWN_MAX: Final = 500
+CHANGES_LISTED_MAX: Final = 500
 _EXECUTION: Final = re.compile(r"[0-9a-f]{26}")
 
 
@@ -173,7 +173,7 @@ def find_changed_decisions(
         if old_decision.answer != new_decision.answer:
             found.append(ChangedAuthorization(call, resource, old_decision, new_decision))
     found.sort(key=lambda each: (each.after.answer == "yes", -each.call.count))
-    return found[:_SHOWN_MAX]
+    return found
 
 
 def _resource_of(call: PastCall, route: Route) -> PolicyResource:

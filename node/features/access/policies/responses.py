@@ -77,7 +77,8 @@ class PolicyPlan(Struct, frozen=True):
         Count,
         Doc("The number of callers whose groups are unknown. They are evaluated as members of no group."),
     ]
-    changes: list[ChangedCall]
+    changes: Annotated[list[ChangedCall], Doc("The first 500 calls that would be decided differently.")]
+    changes_total: Annotated[Count, Doc("The number of such calls, including those that are not listed.")]
 
 
 @schema_name("Grant")

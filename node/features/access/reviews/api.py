@@ -113,9 +113,7 @@ async def list_review(call: Call, *, limit: Limit = 500, cursor: Cursor = None) 
         results = await query_partitions(call, ListOtherTenants())
         others.update(*results.found.values())
         unavailable = tuple(results.problems)
-    return Review(
-        call.caller.tenant, entries, found.is_whole, sorted(others)[:1000], found.cursor, unavailable
-    )
+    return Review(call.caller.tenant, entries, found.is_whole, sorted(others), found.cursor, unavailable)
 
 
 @Route("POST /v1/access/review", "answerReview", Permission.ACCESS, problems=VALIDATED_UPDATE_PROBLEMS)

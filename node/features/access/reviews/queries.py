@@ -151,4 +151,4 @@ def _other_tenants(leader: Coordinator, caller: Caller) -> list[str]:
     rights = leader.state.rights
     found = {token.tenant for token in leader.state.access.tokens.values()}
     found.update(rights.texts, (tenant for tenant, _ in rights.grants))
-    return sorted(found - {ALL, caller.tenant})[:1000]
+    return sorted(found - {ALL, caller.tenant})

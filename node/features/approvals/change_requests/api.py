@@ -10,6 +10,7 @@ from node.api.call import Call
 from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
 )
+from node.api.requests.query_parameters import Cursor, Limit
 from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.shared.approvals import PATH_QUERY, approval_query_of
@@ -18,22 +19,21 @@ from node.coordinator.interface.access import AGREED, WAITING
 from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.approvals.change_requests.background import ChangeRequestService
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
+from node.features.approvals.change_requests.inbox import read_inbox
 from node.features.approvals.change_requests.label_moves import parse_label_move
 from node.features.approvals.change_requests.legacy_approvals import approval_from_list
 from node.features.approvals.change_requests.queries import (
+    PAGE_SIZE,
     ApproveChangeRequestMutation,
     EndChangeRequestMutation,
     ExpediteChangeRequestMutation,
     GetChangeRequest,
     GetLabelMovePreview,
-    ListChangeRequests,
-    ListPendingApprovals,
 )
 from node.features.approvals.change_requests.render import (
     ApprovalInbox,
     ChangeRequestResponse,
     RequestedLabelMove,
-    WaitingApproval,
     decode_stored_call,
 )
 from node.features.approvals.change_requests.views import ChangeRequestView
@@ -58,18 +58,19 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 @Route("GET /v1/decisions", "listDecisions", Permission.LOOK, problems=(400, 503), resource="Tenant")
 async def list_change_requests(
-    call: Call, *, all: Annotated[bool, Doc("1 also returns closed requests.")] = False
+    call: Call,
+    *,
+    all: Annotated[bool, Doc("1 also returns closed requests.")] = False,
+    limit: Limit = PAGE_SIZE,
+    cursor: Cursor = None,
 ) -> ApprovalInbox:
-    """List the newest 200 change requests that the caller submitted or is asked to approve.
+    """List the change requests that the caller submitted or is asked to approve, newest first.
 
     A caller who manages access sees all of the tenant's. `approvals` lists the approval steps that the caller may
-    decide, or about which an approver has asked the caller for information.
+    decide, or about which an approver has asked the caller for information. `limit` applies to each of the two lists,
+    and `cursor` continues both.
     """
-    found = await call.call_leader(ListChangeRequests(all))
-    approvals = await call.call_leader(ListPendingApprovals())
-    return ApprovalInbox(
-        list(map(ChangeRequestResponse.summary, found)), list(map(WaitingApproval.of, approvals))
-    )
+    return await read_inbox(call, all=all, limit=limit, cursor=cursor)
 
 
 @Route(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 
 _SCAN_SLICE: Final = 1000
 """The executions scanned between yields to the event loop, so that a long scan does not block other work."""
+
+ApprovalPosition = tuple[int, tuple[int, ...], str]
+"""The place of an approval in the list: its execution's number, its loop path and its step."""
 
 
 class PendingApprovalView(Struct, frozen=True, array_like=True):
@@ -44,21 +48,34 @@ class PendingApprovalView(Struct, frozen=True, array_like=True):
     title: Value = NIL
     may_answer: bool = True
     may_reply: bool = False
+    execution_number: int = 0
+
+    @property
+    def position(self) -> ApprovalPosition:
+        """The place of this approval in the list."""
+        return self.execution_number, self.path, self.step
 
 
-async def pending_approvals_for(leader: Coordinator, caller: Caller, limit: int) -> list[PendingApprovalView]:
-    """Return the approvals that wait for the caller, newest execution first.
+async def pending_approvals_for(
+    leader: Coordinator, caller: Caller, limit: int, after: ApprovalPosition | None = None
+) -> list[PendingApprovalView]:
+    """Return the approvals that wait for the caller, newest execution first, and then by loop path and step.
 
     Deciding an approval requires permission to send signals to its execution.
     """
     found: list[PendingApprovalView] = []
     executions = leader.state.executions.select(
-        lambda group: group.has_approval and group.tenant == caller.tenant, newest_first=True
+        lambda group: group.has_approval and group.tenant == caller.tenant,
+        beyond=after[0] + 1 if after else 0,
+        newest_first=True,
     )
     async for x in scan_lazily(executions):
         if x.tenant != caller.tenant or not x.parked:
             continue
-        for count, (scope, attempt) in enumerate(list(_waiting_approvals(leader, x)), 1):
+        waiting = sorted(_waiting_approvals(leader, x), key=itemgetter(0))
+        if after and x.number == after[0]:
+            waiting = [each for each in waiting if each[0] > after]
+        for count, (_, scope, attempt) in enumerate(waiting, 1):
             view = await _view_if_pending_for(leader, caller, x, scope, attempt)
             found += [view] if view is not None else []
             if len(found) >= limit:
@@ -100,10 +117,13 @@ async def _view_if_pending_for(
         (approval.ask.title if approval.ask is not None else None) or NIL,
         can_decide,
         can_reply,
+        x.number,
     )
 
 
-def _waiting_approvals(leader: Coordinator, x: Execution) -> Iterator[tuple[Scope, Attempt]]:
+def _waiting_approvals(
+    leader: Coordinator, x: Execution
+) -> Iterator[tuple[ApprovalPosition, Scope, Attempt]]:
     """Yield the approval attempts of an execution that are currently waiting."""
     if x.status or x.ending:
         return
@@ -114,4 +134,4 @@ def _waiting_approvals(leader: Coordinator, x: Execution) -> Iterator[tuple[Scop
         for attempt in scope.attempts.values():
             step = program.segments[attempt.segment].steps[0]
             if attempt.stage == Stage.SIGNAL and program.plan.step_types[step] == APPROVAL:
-                yield scope, attempt
+                yield (x.number, scope.path, program.plan.step_ids[step]), scope, attempt

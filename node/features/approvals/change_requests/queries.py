@@ -35,6 +35,7 @@ from node.features.approvals.change_requests.label_moves import (
     with_definitions,
 )
 from node.features.approvals.change_requests.pending_approvals import (
+    ApprovalPosition,
     PendingApprovalView,
     pending_approvals_for,
 )
@@ -77,7 +78,8 @@ ROLES_ASKED_MAX: Final = 10
 ROLE_BYTES_MAX: Final = 32 * 1024
 """The maximum size of a role request. It fits a reason and a hundred workflows."""
 _GRANT_ROLE_OPERATION: Final = "grantRole"
-_LIST_MAX: Final = 200
+PAGE_SIZE: Final = 200
+"""The default length of a list. A leader below feature level 21 always returns its first page of this length."""
 
 
 class SubmitChangeRequest(Mutation[ChangeRequestView], frozen=True, tag=154):
@@ -158,17 +160,22 @@ class ListChangeRequests(Query[list[ChangeRequestView]], frozen=True, tag=1):
     method = "engine.decisions"
     allowed_callers = "any node"
     all: bool = False
+    limit: int = PAGE_SIZE
+    below: int | None = None  # the number of the previous page's last request
 
     async def execute(self, leader: Coordinator) -> list[ChangeRequestView]:
-        caller = require_caller()
+        caller, requests = require_caller(), leader.state.requests
         found = []
-        for (tenant, number), request in reversed(list(leader.state.requests.items())):
-            if tenant != caller.tenant or not (request.is_open or self.all):
+        for number in sorted(
+            (number for tenant, number in requests if tenant == caller.tenant), reverse=True
+        ):
+            request = requests[caller.tenant, number]
+            if (self.below is not None and number >= self.below) or not (request.is_open or self.all):
                 continue
             view = view_of(leader, number, request, in_list=True)
             if is_visible_to(leader, caller, view):
                 found.append(view)
-            if len(found) >= _LIST_MAX:
+            if len(found) >= self.limit:
                 break
         return found
 
@@ -178,9 +185,11 @@ class ListPendingApprovals(Query[list[PendingApprovalView]], frozen=True, tag=5)
 
     method = "engine.decisions"
     allowed_callers = "any node"
+    limit: int = PAGE_SIZE
+    after: ApprovalPosition | None = None
 
     async def execute(self, leader: Coordinator) -> list[PendingApprovalView]:
-        return await pending_approvals_for(leader, require_caller(), _LIST_MAX)
+        return await pending_approvals_for(leader, require_caller(), self.limit, self.after)
 
 
 class GetChangeRequest(Query[ChangeRequestView], frozen=True, tag=2):

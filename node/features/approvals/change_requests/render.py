@@ -178,6 +178,11 @@ class ApprovalInbox(Struct, frozen=True):
 
     decisions: list[ChangeRequestResponse]
     approvals: list[WaitingApproval]
+    truncated: Annotated[bool, Doc("Whether more change requests or approvals follow.")]
+    cursor: Annotated[
+        str | None,
+        Doc("The cursor of the next page. Null on the last page, and below cluster feature level 21."),
+    ]
 
 
 def waiting_reply(view: ChangeRequestView) -> Reply:

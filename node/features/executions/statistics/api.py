@@ -165,6 +165,7 @@ class UsageResponse(Struct, frozen=True, kw_only=True):
     until: _Date
     usage: list[UsageGroup]
     total: Annotated[UsageGroup, Doc("The total of all matching usage, including rows beyond the limit.")]
+    truncated: Annotated[bool, Doc("Whether there are rows beyond the limit.")]
 
 
 @Route(
@@ -194,12 +195,17 @@ async def usage(
     if since is not None and until is not None and since > until:
         raise invalid_query("since", "must not be after `until`")
     tenant = tenant if call.caller.everywhere else call.caller.tenant
-    query = GetUsage(by, since, until, tenant, workflow, limit)
+    query = GetUsage(by, since, until, tenant, workflow, limit + 1)
     found = merge_usage_reports(
         [*(await query_partitions(call, query, tenant=tenant)).complete().values()], query
     )
-    groups = [_usage_group(line) for line in found.lines]
-    return UsageResponse(since=found.since, until=found.until, usage=groups, total=_usage_group(found.total))
+    return UsageResponse(
+        since=found.since,
+        until=found.until,
+        usage=[_usage_group(line) for line in found.lines[:limit]],
+        total=_usage_group(found.total),
+        truncated=len(found.lines) > limit,
+    )
 
 
 def _usage_group(line: UsageLine) -> UsageGroup:

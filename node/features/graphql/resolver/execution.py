@@ -75,6 +75,7 @@ class GraphqlExecutor:
         self.failures: list[tuple[GraphqlFailure, list[str | int]]] = []
         """The failure and path of each reported error."""
         self.omitted: list[GraphqlFailure] = []
+        self.truncated: set[str] = set()
         self._errors_more = 0
         self._waiting: list[_PendingResolver] = []
         self._responses: dict[OperationRequest, Any] = {}
@@ -165,7 +166,11 @@ class GraphqlExecutor:
             if resolver.read is not None:
                 out[selected.key] = None
                 context = ResolverContext(
-                    selected, self._plan.arguments.get(id(selected), {}), self._has_time, self.omitted
+                    selected,
+                    self._plan.arguments.get(id(selected), {}),
+                    self._has_time,
+                    self.omitted,
+                    self.truncated,
                 )
                 here = (out, selected.key, type(selected.definition.type) is not GraphQLNonNull, slot)
                 self._resume(_PendingResolver(_start_resolver(found, context), selected, here, []), None)

@@ -39,6 +39,8 @@ class ResolverContext:
     """Returns whether there is time for further reads."""
     omitted: list[GraphqlFailure]
     """Collects the failures of items that were omitted from a list that is still returned."""
+    truncated: set[str]
+    """Collects the keys of fields whose list was cut off, and that have no `pageInfo` to say so."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -118,7 +118,8 @@ def _result(plan: GraphqlPlan, executor: GraphqlExecutor) -> GraphqlResult:
         raise QueryAbortedError(too_large("the response would be hundreds of megabytes", *limit)) from None
     if len(data) > limits.answer_bytes_max:
         raise QueryAbortedError(too_large(f"the response has {len(data)} bytes", *limit, len(data)))
-    return GraphqlResult(data, _encode(executor.errors) if executor.errors else b"", plan.cost)
+    errors = _encode(executor.errors) if executor.errors else b""
+    return GraphqlResult(data, errors, plan.cost, truncated=tuple(sorted(executor.truncated)))
 
 
 # ---- subscriptions --------------------------------------------------------------------------------------------

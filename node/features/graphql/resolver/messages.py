@@ -119,6 +119,7 @@ class GraphqlResult(Struct, frozen=True, array_like=True):
     errors: bytes = b""
     cost: int | None = None
     refusal: str = ""
+    truncated: tuple[str, ...] = ()
 
 
 class JobDone(Struct, frozen=True, array_like=True, tag=7):

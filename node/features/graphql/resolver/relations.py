@@ -279,12 +279,14 @@ class SchemaRelations:
         limit = context.arguments["first"]
         ids: dict[str, None] = {}
         after = 0
-        while after is not None and len(ids) < limit:
+        while after is not None and len(ids) <= limit:
             given = {"id": parent["id"], "after": after, "limit": _EVENTS_PAGE_SIZE}
             page = yield from fetch_one(self._operations["getHistory"].request(given, wants_masks=True))
             waits = [each["detail"]["waits_for"] for each in page["events"] if each["type"] == "step_waiting"]
             ids |= dict.fromkeys(each.removeprefix(_CHILD) for each in waits if each.startswith(_CHILD))
             after = page["next_after"]
+        if len(ids) > limit:
+            context.truncated.add(context.selected.key)
         selection = context.selected.selection_for("Execution")
         responses = yield [self._execution_request(id, selection) for id in list(ids)[:limit]]
         for failure in responses:
@@ -298,11 +300,14 @@ class SchemaRelations:
         """Return the last log lines. The `logs` fields of all steps of an execution share one read."""
         last = context.arguments["last"]
         given = {"id": execution} if path is not None else {"id": execution, "step": step, "limit": last or 1}
-        lines = (yield from fetch_one(self._operations["getLogs"].request(given)))["lines"]
+        logs = yield from fetch_one(self._operations["getLogs"].request(given))
+        lines = logs["lines"]
         if path is not None:
             lines = [
                 each for each in lines if each["step"] == step and each.get("path", [])[: len(path)] == path
             ]
+        if logs["omitted"] or len(lines) > last:
+            context.truncated.add(context.selected.key)
         return lines[-last:] if last else []
 
     def _extend_steps(self) -> None:

@@ -31,7 +31,7 @@ from node.features.privacy.erasure.rows import (
     replica_nodes,
 )
 from node.features.privacy.erasure.scrub_failures import ScrubFailure
-from node.features.privacy.erasure.survey import ErasureSurvey, listed_max
+from node.features.privacy.erasure.survey import ErasureSurvey
 from node.features.privacy.protection.legal_holds import LegalHold
 
 ScrubFailures = dict[str, ScrubFailure]
@@ -98,7 +98,7 @@ def preview_object(survey: ErasureSurvey) -> ViewObject:
             found=counts_object(survey.found),
             live=len(survey.live),
             held=len(survey.held),
-            holds=sorted(survey.holds)[:listed_max],
+            holds=sorted(survey.holds),
             shared=[SharedData(*each) for each in survey.shared],
         )
     )

@@ -44,6 +44,7 @@ class FailureHandlerView(Struct, frozen=True, array_like=True):
     ]
     given_up: Annotated[int, Doc("The number of failures whose handler was never started.")]
     last_given_up: Annotated[NullIfEmpty[str], Doc("The ID of the last such execution.")]
+    truncated: Annotated[bool, Doc("Whether `unhandled` omits newer failures.")] = False
 
 
 class GetFailureHandler(Query[FailureHandlerView], frozen=True, tag=1):
@@ -61,11 +62,17 @@ class GetFailureHandler(Query[FailureHandlerView], frozen=True, tag=1):
             row = rows.get((self.tenant, id))
             if row and row.problem and leader.authorizer.may(Permission.READ, workflow_of(row.workflow)):
                 unhandled.append(UnhandledFailureView(row.execution_id, row.at, row.handler, row.problem))
-            if len(unhandled) == _LISTED_MAX:
+            if len(unhandled) > _LISTED_MAX:
                 break
         own = tables.settings_of(leader.state, self.tenant)
         return FailureHandlerView(
-            own.default, own.changed_by, len(ids), unhandled, own.given_up, own.last_given_up
+            own.default,
+            own.changed_by,
+            len(ids),
+            unhandled[:_LISTED_MAX],
+            own.given_up,
+            own.last_given_up,
+            len(unhandled) > _LISTED_MAX,
         )
 
 

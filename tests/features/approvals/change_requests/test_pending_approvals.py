@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
+from node.coordinator.interface.state import Stage, scopes_of
+from node.feature_levels import LEVEL_0_23
 from tests.scenario.language_v2.test_decisions import waits
 from tests.scenario.language_v2.test_execution import edges, node
-from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node
+from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from tests.waiting import until
 from thaiyyal.api.approvals.decisions import Approval
 from thaiyyal.client import Client
@@ -32,6 +35,24 @@ async def waiting(it: ApprovalsNode, workflow: str, *signals: str, **approval: A
         await art.register_workflow(payload, workflow_id=workflow)
         started = await art.start(workflow_id=workflow)
     await until(lambda: waits(it.level2, started.id) == list(signals or ["approval:boss"]))
+    return started.id
+
+
+async def waiting_loop(it: ApprovalsNode, count: int) -> str:
+    """Start a loop with one approval for each of `count` items, and return its ID once they all wait."""
+    steps = [
+        node("each", "for_each", items=list(range(count)), max_concurrency=count),
+        node("boss", "approval"),
+    ]
+    payload = {"language": 2, "nodes": steps, "edges": edges("each.item>boss")}
+    async with it.client("art", "authors") as art:
+        started = await art.start(payload)
+
+    def waiting_items() -> int:
+        scopes = scopes_of(it.level2.engine.replica.state.executions[started.id])
+        return sum(each.stage == Stage.SIGNAL for scope in scopes for each in scope.attempts.values())
+
+    await until(lambda: waiting_items() == count)
     return started.id
 
 
@@ -87,11 +108,62 @@ async def test_policies_decide_which_executions_are_listed(it: ApprovalsNode) ->
         assert list(await approvals_for(sue)) == [refund]
 
 
-async def test_a_long_list_is_limited_to_the_newest_approvals(
+async def test_the_client_lists_every_approval_of_a_long_loop(
     it: ApprovalsNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.features.approvals.change_requests.queries._LIST_MAX", 2)
-    monkeypatch.setattr("node.features.approvals.change_requests.pending_approvals._SCAN_SLICE", 1)
-    ids = [await waiting(it, "expense") for _ in range(3)]
+    monkeypatch.setattr("node.features.approvals.change_requests.pending_approvals._SCAN_SLICE", 7)
+    older = await waiting(it, "expense")
+    loop = await waiting_loop(it, 205)
     async with it.client("ann", "operators") as ann:
-        assert list(await approvals_for(ann)) == ids[:0:-1]
+        _, approvals = await ann.approvals.list()
+    assert [each.details_id for each in approvals] == [
+        *(f"{loop}/boss@{item}" for item in range(205)),
+        f"{older}/boss",
+    ]
+    assert not approvals.truncated
+
+
+async def test_deciding_the_approvals_of_a_page_does_not_shift_the_next_page(it: ApprovalsNode) -> None:
+    await waiting_loop(it, 4)
+    _, first = await request_as(it, "ann operators", "GET", "/v1/decisions?limit=2")
+    async with it.client("ann", "operators") as ann:
+        for each in (await ann.approvals.list())[1][:2]:
+            await ann.approvals.decide(each.details_id, "approved")
+    _, second = await request_as(
+        it, "ann operators", "GET", f"/v1/decisions?limit=2&cursor={first['cursor']}"
+    )
+    pages = [([each["path"] for each in page["approvals"]], page["truncated"]) for page in (first, second)]
+    assert (pages, second["cursor"]) == ([([[0], [1]], True), ([[2], [3]], False)], None)
+
+
+async def test_one_cursor_continues_the_change_requests_and_the_approvals(it: ApprovalsNode) -> None:
+    executions = [await waiting(it, "expense") for _ in range(2)]
+    rule = '@agree("1 of finance") forbid (principal, action == Action::"executions:operate", resource) '
+    rules = {"text": '@id("pairs") ' + rule + 'when { principal in Group::"authors" };'}
+    assert (await request_as(it, "ada admins", "PUT", "/v1/access/rules", rules))[0] == 200
+    requests = [
+        (await request_as(it, "art authors", "PUT", f"/v1/kv/{key}", {"value": 1}))[1]["request"]
+        for key in "abc"
+    ]
+    pages, cursor = [], ""
+    while cursor is not None:
+        _, page = await request_as(it, "ada admins", "GET", f"/v1/decisions?limit=1&cursor={cursor}")
+        pages.append(
+            [each["id"] for each in page["decisions"]] + [each["execution_id"] for each in page["approvals"]]
+        )
+        cursor = page["cursor"]
+    assert pages == [[requests[2], executions[1]], [requests[1], executions[0]], [requests[0]]]
+
+
+@pytest.mark.parametrize("cursor", ["x", "e30", "é", "Wy0xXQ"])
+async def test_an_invalid_cursor_is_rejected(it: ApprovalsNode, cursor: str) -> None:
+    status, problem = await request_as(it, "ann operators", "GET", f"/v1/decisions?cursor={quote(cursor)}")
+    assert (status, problem["code"]) == (400, "invalid_query")
+
+
+async def test_a_list_that_an_older_leader_could_not_continue_is_marked_as_truncated(tmp_path: Path) -> None:
+    async with approvals_node(tmp_path, level=LEVEL_0_23) as it:
+        await waiting_loop(it, 201)
+        async with it.client("ann", "operators") as ann:
+            _, approvals = await ann.approvals.list()
+    assert (len(approvals), approvals.truncated) == (200, True)

@@ -242,6 +242,10 @@ async def test_a_rule_plan_shows_only_the_past_interventions_as_needing_approval
         await shop.call(OPERATOR, f"/v1/executions/{await shop.at_breakpoint()}/continue", body)
     plan = await shop.call(ADMIN, "/v1/access/rules:plan", {"text": RULE})
     assert [(each["after"], each["count"]) for each in plan["changes"]] == [("held", 1)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.features.access.policies.api.CHANGES_LISTED_MAX", 0)
+        plan = await shop.call(ADMIN, "/v1/access/rules:plan", {"text": RULE})
+    assert (plan["changes"], plan["changes_total"]) == ([], 1)
 
 
 async def test_during_an_upgrade_the_rule_is_refused_and_audit_records_keep_their_old_text(tmp_path):

@@ -238,6 +238,7 @@ interface PolicyDryRun {
   since: string
   calls: number
   without_groups: number
+  changes_total: number
   notes: string[]
   changes: {
     who: string
@@ -255,7 +256,7 @@ const OUTCOME_LABELS = { yes: "allowed", no: "denied", held: "needs approval" }
 
 /** Lists the past calls that the draft rules would have decided differently. */
 function DryRunResult({
-  dryRun: { since, calls, without_groups: callersWithoutGroups, changes },
+  dryRun: { since, calls, without_groups: callersWithoutGroups, changes, changes_total: total },
 }: {
   dryRun: PolicyDryRun
 }) {
@@ -268,6 +269,7 @@ function DryRunResult({
         {callersWithoutGroups > 0 &&
           `The groups of ${pluralize(callersWithoutGroups, "caller")} are unknown, so the test assumed no groups.`}
       </p>
+      {total > changes.length && <p className="hint">Only the first {count(changes.length)} of {count(total)} rows are shown and counted.</p>}
       {changes.length > 0 && (
         <table className="plain">
           <thead>

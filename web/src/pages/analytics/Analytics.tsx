@@ -93,9 +93,9 @@ export default function Analytics() {
  */
 function WorkflowTab({ tab }: { tab: Insight }) {
   const scope = scopeOf(useRoute().query)
-  const { data, error } = useAnalyticsQuery<DataCompleteness & { workflows: WorkflowActivity[] }>(
-    analyticsPath("workflows"),
-  )
+  const { data, error } = useAnalyticsQuery<
+    DataCompleteness & { workflows: WorkflowActivity[]; truncated: boolean }
+  >(analyticsPath("workflows"))
   const all = data?.workflows.filter(({ workflow }) => workflow) ?? []
   const needsWorkflow = !scope.workflow && tab !== "anomalies"
   const busiest = all.toSorted((one, other) => other.executions - one.executions)[0]?.workflow
@@ -122,6 +122,9 @@ function WorkflowTab({ tab }: { tab: Insight }) {
   return (
     <>
       <AnalyticsFilters tab={tab} scope={scope} all={all} />
+      {data.truncated && (
+        <p className="hint">The list has only the 1,000 workflows with the most executions.</p>
+      )}
       {!needsWorkflow && (
         <Tab scope={scope} known={all.find(({ workflow }) => workflow === scope.workflow)} />
       )}

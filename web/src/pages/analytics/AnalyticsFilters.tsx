@@ -22,7 +22,7 @@ const ANOMALY_PERIOD_COUNT = 4 // anomaly detection covers at most 31 days
 const BETWEEN = "between"
 const WEEK_MS = 7 * 86_400_000
 const VERSIONS_SQL = `select version, count(*) from executions where workflow = $workflow and kind = 'run'
-  and version is not null group by version order by version desc limit 200`
+  and version is not null group by version order by version desc`
 
 export function AnalyticsFilters({
   tab,

@@ -8,6 +8,7 @@ import { ago, formatTime, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import { allPages } from "../../components/allPages"
 import { Empty, ProblemNote } from "../../components/basics"
 import { Count, Table } from "../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../route"
@@ -26,6 +27,7 @@ import {
   titleOf,
   waitsFor,
 } from "./changeRequests"
+import { APPROVALS_PATH } from "./pendingApprovals"
 import "./page.css"
 
 export const page: Page = {
@@ -71,9 +73,10 @@ function ApprovalList() {
   const { query } = useRoute()
   const { who } = useSession()
   const [whose, isAll] = [query.get("whose") ?? "", query.get("all") === "1"]
-  const { data, error } = useQuery<ApprovalsResponse>(`/v1/decisions${isAll ? "?all=1" : ""}`, {
+  const { get } = useReader()
+  const { data, error } = useQuery<ApprovalsResponse>(`${APPROVALS_PATH}${isAll ? "&all=1" : ""}`, {
     gap_ms: 3000,
-    by: useReader().get,
+    by: useMemo(() => allPages(get), [get]),
   })
   const now = useNow(5000)
   const isNarrow = useSyncExternalStore(onResize, () => matchMedia(NARROW).matches)
@@ -93,6 +96,7 @@ function ApprovalList() {
         <h1>Approvals</h1>
         <ShowButton all="approvals" />
       </header>
+      {data?.truncated && <p className="note">Only the newest are shown until all nodes are upgraded.</p>}
       <div className="filters">
         <div className="chips approval-filters" role="group" aria-label="Filter">
           {chips.map(([name, title]) => (

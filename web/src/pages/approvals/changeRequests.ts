@@ -61,6 +61,7 @@ export interface PendingApproval {
 export interface ApprovalsResponse {
   decisions: ChangeRequest[]
   approvals: PendingApproval[]
+  truncated?: boolean
 }
 
 export type ApprovalRow = (ChangeRequest | PendingApproval) & { id: string }

@@ -37,8 +37,12 @@ export function WaitingCount() {
   const waiting = latest && countPending(latest, who.subject)
   if (!waiting) return null
   return (
-    <b className="waiting" title={`${pluralize(waiting, "approval")} waiting for you`}>
+    <b
+      className="waiting"
+      title={`${latest.truncated ? "At least " : ""}${pluralize(waiting, "approval")} waiting for you`}
+    >
       {count(waiting)}
+      {latest.truncated && "+"}
       <span className="unseen"> for you</span>
     </b>
   )

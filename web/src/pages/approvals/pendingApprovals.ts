@@ -6,10 +6,15 @@
 
 import { useSyncExternalStore } from "react"
 import { get } from "../../api"
+import { allPages } from "../../components/allPages"
 import { onChange } from "../../live"
 import type { ApprovalsResponse } from "./changeRequests"
 
 const REFRESH_GAP_MS = 10_000
+
+export const APPROVALS_PATH = "/v1/decisions?limit=500"
+/** Fetches enough pages for all open change requests. Counts of approvals beyond that end in "+". */
+export const getApprovals = allPages(get, { pagesMax: 2 })
 
 let latest: ApprovalsResponse | undefined
 let requestCount = 0
@@ -24,7 +29,7 @@ export async function refreshApprovals() {
   timer = undefined
   requestedAt = Date.now()
   const number = ++requestCount
-  const next = await get<ApprovalsResponse>("/v1/decisions").catch(() => latest) // retried on the next change
+  const next = await getApprovals<ApprovalsResponse>(APPROVALS_PATH).catch(() => latest) // retried on the next change
   if (number !== requestCount) return
   latest = next
   for (const listener of listeners) listener()

@@ -138,7 +138,7 @@ function DeadLettersPage() {
     onView,
     reload,
   } = useRows(`/v1/dead-letters${text && `?${text}`}`, DEAD_LETTERS, { by })
-  const { data: grouped } = useQuery<{ groups: Group[]; dead_letters: number }>("/v1/dead-letters:groups", {
+  const { data: grouped } = useQuery<{ groups: Group[]; groups_total: number; dead_letters: number }>("/v1/dead-letters:groups", {
     by,
   })
   const now = useNow(5000)
@@ -188,7 +188,7 @@ function DeadLettersPage() {
               </span>
             </button>
           ))}
-          <More left={grouped.groups.length - GROUPS_MAX} of="group" />
+          <More left={grouped.groups_total - GROUPS_MAX} of="group" />
         </div>
       )}
       {!!text && (

@@ -14,7 +14,7 @@ import { Dialog } from "../../components/basics"
 import { JsonField, LanguageVersionContext } from "../../components/fields/Fields"
 import { Form, useIdempotencyKey } from "../../components/Form"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
-import { versionOptions, type Versions, versionsUrl } from "../../releases/PinField"
+import { useAllVersions, versionOptions } from "../../releases/PinField"
 import { go } from "../../route"
 import { usePermission } from "../../session"
 import { ForkPreview, RepeatWarning, useForkDryRun } from "./time-travel/ForkPreview"
@@ -233,14 +233,14 @@ function SuppliedResultFields({ results, onChange, steps, first }: SuppliedResul
 function VersionField(props: { execution: Execution; version: string; onText: (version: string) => void }) {
   const { workflow_id: id, workflow_version: own } = props.execution
   const mayChoose = usePermission("workflows:read") && !!own
-  const { data } = useQuery<Versions>(mayChoose ? versionsUrl(id) : null, { live: false })
+  const versions = useAllVersions(mayChoose ? id : null)
   return (
     mayChoose && (
       <SelectField
         label="Version"
         value={props.version}
         onText={props.onText}
-        options={[["", "Same as this execution"], ...versionOptions(undefined, data?.versions ?? [])]}
+        options={[["", "Same as this execution"], ...versionOptions(undefined, versions ?? [])]}
         hint="Steps run again, starting at the first difference between the versions."
       />
     )

@@ -17,13 +17,14 @@ import {
   titleOf,
   waitsFor,
 } from "../approvals/changeRequests"
+import { APPROVALS_PATH, getApprovals } from "../approvals/pendingApprovals"
 import { AttentionCard, Card, type Item, ITEMS_MAX } from "./AttentionCard"
 
 const REFRESH = { gap_ms: 3000 }
 
 export function ApprovalsCard() {
   const me = useSession().who.subject
-  const { data, error } = useQuery<ApprovalsResponse>("/v1/decisions", REFRESH)
+  const { data, error } = useQuery<ApprovalsResponse>(APPROVALS_PATH, { ...REFRESH, by: getApprovals })
   const items =
     data &&
     rowsOf(data, me)
@@ -40,7 +41,7 @@ export function ApprovalsCard() {
       link={["View approvals", href(["approvals"])]}
       error={error}
       items={items}
-      total={items && count(items.length)}
+      total={items && `${count(items.length)}${data?.truncated ? "+" : ""}`}
       allClear="No approvals are waiting for you."
     />
   )

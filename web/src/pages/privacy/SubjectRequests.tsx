@@ -16,6 +16,7 @@ import { Count, Table } from "../../components/Table"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { nameOf, usePermission } from "../../session"
 import { type ApprovalsResponse, needsResubmit } from "../approvals/changeRequests"
+import { APPROVALS_PATH, getApprovals } from "../approvals/pendingApprovals"
 import { formatErasureCounts, formatHosts, type ErasureCounts, DateLabel } from "./components"
 
 const STATUS_CLASSES = {
@@ -66,7 +67,7 @@ const OPERATION_LABELS: Record<string, string> = {
 }
 
 export function SubjectRequests() {
-  const { data } = useQuery<ApprovalsResponse>("/v1/decisions", { gap_ms: 5000 })
+  const { data } = useQuery<ApprovalsResponse>(APPROVALS_PATH, { gap_ms: 5000, by: getApprovals })
   const open = data?.decisions.filter(
     (one) => one.operation in OPERATION_LABELS && (one.status === "waiting" || needsResubmit(one)),
   )

@@ -5,6 +5,7 @@ import { apiPath, post, type Workflow } from "../../api"
 import { count, formatTime, pluralize } from "../../format"
 import { refetchAll, useQuery } from "../../live"
 import {
+  More,
   runWithToast,
   renderInlineCode,
   Dialog,
@@ -246,6 +247,7 @@ export function MigrationList({ id }: { id: string }) {
           </li>
         ))}
       </ol>
+      <More left={data.migrations.length - LISTED_MAX} of="migration" />
     </section>
   )
 }

@@ -21,7 +21,7 @@ import { IfPermitted, usePermission } from "../../session"
 import { diffDefinitions, edgeKey, diffStepStyle, summarizeDiff } from "../../components/diff/definitionDiff"
 import { StartDialog } from "../../components/StartDialog"
 import { labelOf, type Labels, LIVE, runningRelease, versionUrl } from "../../releases/labels"
-import { type Versions, versionsUrl } from "../../releases/PinField"
+import { useAllVersions, type Versions, versionsUrl } from "../../releases/PinField"
 import {
   LabelList,
   MoveList,
@@ -61,6 +61,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
   const triggers = useTriggerBoxes(id)
   const [labelAction, setLabelAction] = useState<LabelAction>()
+  const choices = useAllVersions(labelAction || dialog === "migrate" ? id : null) ?? versions?.versions
   const isReleasing = !!known && !!runningRelease(known)
   usePolling(reload, 3000, isReleasing) // Refreshes the release's wait reason.
   const hasTabs = usePermission("executions:read")
@@ -294,21 +295,16 @@ export function WorkflowPage({ id }: { id: string }) {
       {dialog === "start" && data && (
         <StartDialog workflow={workflow} pin={version} onClose={() => setDialog(undefined)} />
       )}
-      {labelAction && known && versions && (
+      {labelAction && known && choices && (
         <LabelActionDialog
           {...labelAction}
           known={known}
-          versions={versions.versions}
+          versions={choices}
           onClose={() => setLabelAction(undefined)}
         />
       )}
-      {dialog === "migrate" && known && versions && usage && (
-        <MigrateDialog
-          known={known}
-          versions={versions.versions}
-          use={usage}
-          onClose={() => setDialog(undefined)}
-        />
+      {dialog === "migrate" && known && choices && usage && (
+        <MigrateDialog known={known} versions={choices} use={usage} onClose={() => setDialog(undefined)} />
       )}
       {dialog === "replay" && <ReplayDialog id={id} onClose={() => setDialog(undefined)} />}
       {triggers.dialog}

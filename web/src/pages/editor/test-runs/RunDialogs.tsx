@@ -276,6 +276,9 @@ function SourceDialog({ onClose }: { onClose: () => void }) {
         ))}
       </ul>
       {found?.length === 0 && <p className="hint">No recent executions match your search.</p>}
+      {found?.length === EXECUTIONS_SHOWN_MAX && (
+        <p className="hint">Only the newest are shown. Search to find others.</p>
+      )}
     </Dialog>
   )
 }

@@ -131,7 +131,7 @@ interface DayDetailsProps {
 
 /** Lists the scheduled times of a day, optionally filtered by outcome. */
 export function DayDetails({ day, entries: known, isDense, schedule, onClose }: DayDetailsProps) {
-  const { data } = useQuery<{ items: ScheduledTime[] }>(
+  const { data } = useQuery<{ items: ScheduledTime[]; truncated: boolean }>(
     isDense ? `${apiPath("schedules", schedule.name, "next")}?limit=500&from=${day}&until=${day}` : null,
     { live: false },
   )
@@ -153,6 +153,7 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
         </button>
       </header>
       {!entries.length && !isDense && <p className="hint">No runs are scheduled for this day.</p>}
+      {data?.truncated && <p className="hint">Only the first 500 scheduled times of this day are shown.</p>}
       {counts.length > 1 && entries.length > 3 && (
         <div className="chips" role="group" aria-label="Filter by outcome">
           {counts.map(([outcome, number]) => (

@@ -1,0 +1,63 @@
+"""Reads one page of a caller's change requests and approvals. A single cursor continues both lists."""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.api.call import Call
+from node.api.responses.problems import invalid_query
+from node.feature_levels import LEVEL_0_24
+from node.features.approvals.change_requests.queries import (
+    PAGE_SIZE,
+    ListChangeRequests,
+    ListPendingApprovals,
+)
+from node.features.approvals.change_requests.render import (
+    ApprovalInbox,
+    ChangeRequestResponse,
+    WaitingApproval,
+)
+
+_Number = Annotated[int, Meta(ge=0, le=1 << 53)]
+
+
+class _Cursor(Struct, frozen=True, array_like=True):
+    """The last item that was returned from each list, or None for a list that has ended."""
+
+    request: _Number | None = None
+    approval: tuple[_Number, tuple[_Number, ...], str] | None = None
+
+
+async def read_inbox(call: Call, *, all: bool, limit: int, cursor: str | None) -> ApprovalInbox:
+    """Return up to `limit` change requests and up to `limit` approvals."""
+    after = _parse_cursor(cursor) if cursor else _Cursor()
+    requests, approvals = [], []
+    if not cursor or after.request is not None:
+        requests = await call.call_leader(ListChangeRequests(all, limit + 1, after.request))
+    if not cursor or after.approval is not None:
+        approvals = await call.call_leader(ListPendingApprovals(limit + 1, after.approval))
+    last = _Cursor(
+        requests[limit - 1].number if len(requests) > limit else None,
+        approvals[limit - 1].position if len(approvals) > limit else None,
+    )
+    is_truncated = last != _Cursor()
+    next_cursor = urlsafe_b64encode(msgspec.json.encode(last)).decode().rstrip("=") if is_truncated else None
+    if call.node.level() < LEVEL_0_24:  # An older leader ignores the limit and the position.
+        is_truncated, next_cursor = is_truncated or PAGE_SIZE in (len(requests), len(approvals)), None
+    return ApprovalInbox(
+        list(map(ChangeRequestResponse.summary, requests[:limit])),
+        list(map(WaitingApproval.of, approvals[:limit])),
+        is_truncated,
+        next_cursor,
+    )
+
+
+def _parse_cursor(text: str) -> _Cursor:
+    try:
+        return msgspec.json.decode(urlsafe_b64decode(text + "=="), type=_Cursor)
+    except (ValueError, msgspec.DecodeError):
+        raise invalid_query("cursor", "must be the `cursor` of the previous page") from None
