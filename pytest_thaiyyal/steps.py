@@ -95,7 +95,7 @@ class TaskRunner:
         for plan in self.plans.values():
             known.update(plan.definition.step_types, (step.id for step in plan.steps))
         for name in self.mocks.keys() - known:
-            if meant := likely_spelling(name, (call.name, call.step_id)):
+            if meant := likely_spelling(name, (call.name, call.step_id), chars_min=4):
                 fail(
                     f"the mock {name!r} matches no step, so the real step would run. Did you mean {meant!r}?"
                 )
