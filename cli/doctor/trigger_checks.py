@@ -41,10 +41,11 @@ def findings(triggers: Mapping[str, MessageTriggerStatus]) -> list[HealthFinding
             )
     if names := [name for name, each in triggers.items() if each.warnings]:
         others = f" (also {abbreviate_list(names[1:])})" if names[1:] else ""
-        advice = "Fix the cause, then pause and resume the trigger to clear its warnings."
-        found.append(
-            HealthFinding("triggers", "warn", f"{names[0]}{others}: {triggers[names[0]].warnings[0]}", advice)
+        advice = (
+            f"Fix the cause, check for missing data, and run `thaiyyal-node schedules clear-loss {names[0]}`."
         )
+        text = f"{names[0]}{others} may have lost messages: {triggers[names[0]].warnings[0]}"
+        found.append(HealthFinding("triggers", "warn", text, advice))
     if triggers and not found:
         found.append(
             HealthFinding(

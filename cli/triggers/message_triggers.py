@@ -1,4 +1,4 @@
-"""The `schedules seek` command, and the output for the status and dry runs of message triggers."""
+"""The commands `schedules seek` and `clear-loss`, and the output for the status and dry runs of message triggers."""
 
 from __future__ import annotations
 
@@ -69,6 +69,24 @@ def begin_command(
     report_result(text + (" once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)
 
 
+@click.command()
+@name_argument
+@change_request_options
+@node_option
+@json_option
+def clear_loss_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Clear a trigger's "may have lost messages" status.
+
+    The status stays until you clear it. `schedules show` prints its times and reasons.
+
+    \b
+    Example:
+      thaiyyal-node schedules clear-loss readings
+    """
+    schedule = call_with_advice(addresses, lambda client: client.schedules.clear_loss(name))
+    report_result(f"{name} no longer reports a possible loss", schedule.raw, as_json=as_json)
+
+
 def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
     """Print one row for each execution that the messages would start."""
     if as_json:
@@ -116,7 +134,15 @@ def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
     lines.append(
         f"{trigger.messages:,} received, {trigger.refused:,} rejected{again}; package {trigger.package}"
     )
-    lines += [f"warning: {each}" for each in trigger.warnings]
+    if trigger.warnings:
+        loss = trigger.possible_loss
+        times = (
+            f", reported first {age_text(loss['first_at'])} and last {age_text(loss['last_at'])}"
+            if loss
+            else ""
+        )
+        lines.append(f"may have lost messages{times}; `schedules clear-loss` clears this")
+        lines += [f"  {each}" for each in trigger.warnings]
     for each in trigger.partitions[:_PARTITIONS_SHOWN]:
         texts = [f"on {each.node}" if each.node else "", f"position {each.position}" if each.position else ""]
         if len(trigger.partitions) > 1:

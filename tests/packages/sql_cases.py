@@ -268,6 +268,25 @@ class AnyServer(AnyDatabase):
         assert (error.code, error.retryable, "price" in error.message) == ("outcome_unknown", False, True)
         assert (await failure(db.command("insert into items (n) values ('a')"))).code == "value_refused"
 
+    async def test_new_rows_below_the_position_are_reported_and_deleted_ones_are_not(self, db, monkeypatch):
+        polls, check = [], rising.Follower._has_restarted
+
+        async def counted(follower):
+            polls.append(await check(follower))
+            return polls[-1]
+
+        monkeypatch.setattr(rising.Follower, "_has_restarted", counted)
+        await db.insert(*"abc")
+        async with db.rows() as rows:
+            await rows.take(3)
+            await until(lambda: polls)
+            await db.command("truncate items" + " restart identity" * ("postgres" in db.package.__name__))
+            count = len(polls)
+            await until(lambda: len(polls) > count + 1)
+            assert not any(polls)
+            await db.insert("again")
+            await until(lambda: rows.warnings)
+
     async def test_a_trigger_stops_at_a_long_decimal_until_the_column_is_read_as_text(self, db):
         long = "0.12345678901234567891"
         await db.command(

@@ -25,6 +25,9 @@ from thaiyyal.step_types import NAME_PATTERN, StepTypeError
 
 position_bytes_max: Final = 4096
 
+NOT_ACKNOWLEDGED: Final = "not_acknowledged"
+"""The code of the `StepFailed` that `Event.ack` raises if it has certainly sent nothing."""
+
 GIVEN: Final = ("position", "partition", "ctx")
 """The parameters that the node fills, and that are therefore not fields."""
 
@@ -41,7 +44,8 @@ class Event:
             and must be the same in every delivery.
         redelivered: False if the server guarantees that this is the first delivery.
         ack: Called once the execution is durable, in event order. If it returns an awaitable, that runs
-            concurrently with others, and must finish when the server has the acknowledgement.
+            concurrently with others, and must finish when the server has the acknowledgement. If the connection
+            has already ended, raise `StepFailed(code="not_acknowledged")`, so that the redelivery is recognized.
         behind: The number of messages that wait after this one, if known.
     """
 
@@ -61,7 +65,7 @@ class Progress:
     Yield one as soon as a starting point such as `latest` has been resolved to a position. Otherwise, messages that
     arrive before the next restart can be skipped.
 
-    A `warning` is shown in the trigger's status. Use it if the server has lost messages, or can lose them.
+    A `warning` says why messages may have been lost. The trigger's status shows it until a user clears it.
     """
 
     position: str | None = None

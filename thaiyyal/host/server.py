@@ -115,7 +115,10 @@ class HostServer:
                 await reader.read(events, has_positions="position" in inspect.signature(function).parameters)
             case ["acknowledge", of, count]:
                 if of not in self._readers:
-                    raise StepFailed("the trigger failed before its events were acknowledged")
+                    raise StepFailed(
+                        "the trigger failed before its events were acknowledged",
+                        code=triggers.NOT_ACKNOWLEDGED,
+                    )
                 await self._readers[of].acknowledge(count)
             case ["replay", name, request, shows_tasks]:
                 from thaiyyal.host.functions import (

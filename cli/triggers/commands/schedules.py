@@ -37,6 +37,7 @@ from cli.triggers.backfills import backfill_command, backfills
 from cli.triggers.crontab_import import import_command
 from cli.triggers.message_triggers import (
     begin_command,
+    clear_loss_command,
     print_dry_run,
     state_text,
     throughput_text,
@@ -68,6 +69,7 @@ command = CommandGroup()
 backfills.add_command(backfill_command, "create")
 command.add_command(backfills)
 command.add_command(begin_command, "seek")
+command.add_command(clear_loss_command, "clear-loss")
 command.add_command(import_command, "import")
 
 
@@ -287,9 +289,12 @@ def _next(schedule: Schedule, now: datetime) -> str:
 
 
 def _flow(schedule: Schedule) -> list[str]:
-    if (trigger := schedule.trigger) is None or schedule.paused is not None:
+    if (trigger := schedule.trigger) is None:
         return []
-    return [throughput_text(trigger) + (f", {trigger.refused:,} rejected" if trigger.refused else "")]
+    loss = ["may have lost messages"] if trigger.warnings else []
+    if schedule.paused is not None:
+        return loss
+    return [*loss, throughput_text(trigger) + (f", {trigger.refused:,} rejected" if trigger.refused else "")]
 
 
 @command.command("show")

@@ -46,6 +46,7 @@ from node.features.triggers.deliveries.routes import verify_webhook_url as verif
 from node.features.triggers.failure_handlers.api import delete_failure_handler as delete_failure_handler
 from node.features.triggers.failure_handlers.api import get_failure_handler as get_failure_handler
 from node.features.triggers.failure_handlers.api import put_failure_handler as put_failure_handler
+from node.features.triggers.message_triggers.api import clear_trigger_loss as clear_trigger_loss
 from node.features.triggers.message_triggers.api import dry_run as dry_run
 from node.features.triggers.message_triggers.api import seek_trigger as seek_trigger
 from node.features.triggers.message_triggers.validation import PositionPolicy

@@ -55,11 +55,13 @@ from node.features.triggers.lookups import (
 )
 from node.features.triggers.message_triggers.queries import (
     AdvanceLedger,
+    ClearLoss,
     GetConsumerConfig,
     GetReadSessionProgress,
     GetRejectedMessage,
     OpenReadSession,
     PeekMessages,
+    RecordLoss,
     ReleaseMessages,
     SeekTrigger,
     UpdatePartitions,
@@ -146,6 +148,8 @@ _MESSAGE_TRIGGER_TYPES: Final = (
     GetConsumerConfig,
     ValidateTriggerInputs,
     PeekMessages,
+    RecordLoss,
+    ClearLoss,
 )
 _UPCOMING_COUNT: Final = 5
 _UPCOMING_MAX: Final = 1000

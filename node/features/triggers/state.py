@@ -22,7 +22,9 @@ from node.features.triggers.failure_handlers.state import SetDefaultFailureHandl
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.state import (
     AdvanceLedgerCommand,
+    ClearLossCommand,
     OpenReadSessionCommand,
+    RecordLossCommand,
     ReleaseMessagesCommand,
     SeekTriggerCommand,
     UpdatePartitionsCommand,
@@ -75,6 +77,8 @@ _MESSAGE_TRIGGER_COMMANDS = (
     OpenReadSessionCommand,
     ReleaseMessagesCommand,
     AdvanceLedgerCommand,
+    RecordLossCommand,
+    ClearLossCommand,
 )
 
 

@@ -28,6 +28,10 @@ class HostFailed(ThaiyyalError):
         self.retryable = retryable
 
 
+class AcknowledgementNotSent(HostFailed):
+    """The connection had ended before an acknowledgement, so the server certainly has not received it."""
+
+
 class PackageProvider(Protocol):
     """Provides the cluster's packages on this node."""
 

@@ -14,6 +14,7 @@ from node.language.errors import StepFailed
 from node.worker.broker.access_broker import AccessSession
 from node.worker.hosts.host import HostLease, PackageHost
 from node.worker.hosts.interfaces import (
+    AcknowledgementNotSent,
     DecryptedConnection,
     HostFailed,
     PackageTrigger,
@@ -22,6 +23,7 @@ from node.worker.hosts.interfaces import (
 )
 from node.worker.python_steps.user_steps import from_result
 from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal.contract.triggers import NOT_ACKNOWLEDGED
 from thaiyyal.host import wire
 
 answer_s_max: Final = 90.0
@@ -138,6 +140,9 @@ class HostTriggerReader(HostOperation):
         try:
             await operation.result(None)
         except HostFailed as error:
+            if error.code == NOT_ACKNOWLEDGED:
+                cause = self._error or HostFailed(error.message, code="connection_failed")
+                raise AcknowledgementNotSent(cause.message, code=cause.code) from None
             raise self._error or HostFailed(error.message, code=error.code) from None
 
     def fail(self, error: HostFailed) -> None:

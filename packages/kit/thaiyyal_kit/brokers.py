@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
-from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
 from thaiyyal_kit.sockets import dial
 from thaiyyal_kit.tls import Tls, context, not_offered, not_trusted
 
@@ -93,6 +93,11 @@ def no_handshake(host: str, error: OSError) -> ConnectionFailed:
         )
     # The error is retryable, because a broker that is shutting down fails in the same way.
     return ConnectionFailed(not_offered(host).message, field="tls")
+
+
+def not_acknowledged(ended: ConnectionFailed) -> StepFailed:
+    """Return the error of an `ack` that was not sent. The node then expects the message again."""
+    return StepFailed(ended.message, code="not_acknowledged")
 
 
 class Rounds:

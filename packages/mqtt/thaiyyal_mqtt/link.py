@@ -6,6 +6,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from paho.mqtt import properties
@@ -41,6 +42,7 @@ class Link:
         self._answers: dict[int | None, asyncio.Future[Any]] = {}
         self.ended: asyncio.Future[str] = self._loop.create_future()
         self.had_session = False
+        self.messages = 0  # The subscriber counts them here.
         self.client = client = _Client(
             CallbackAPIVersion.VERSION2,
             client_id,
@@ -76,13 +78,24 @@ class Link:
         """Wait for the response to the packet that was just queued. Raises Broken."""
         answer = self._answers[packet_id] = self._loop.create_future()
         try:
-            await asyncio.wait([answer, self.ended], timeout=self._timeout_s, return_when="FIRST_COMPLETED")
+            messages = -1
+            # A response arrives after the messages that the broker has already sent, which can be many.
+            while messages != self.messages and not answer.done() and not self.ended.done():
+                messages = self.messages
+                await asyncio.wait(
+                    [answer, self.ended], timeout=self._timeout_s, return_when="FIRST_COMPLETED"
+                )
         finally:
             self._answers.pop(packet_id, None)
         if not answer.done():
             self.close("no response in time")
             raise Broken(self.ended.result())
         return answer.result()
+
+    def request_more_data(self) -> None:
+        """Send the TCP acknowledgement now. A broker with Nagle's algorithm would wait 40 ms for it."""
+        with suppress(OSError, AttributeError):  # The option exists only on Linux.
+            self.client.dialled.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def close(self, why: str = "it was closed") -> None:
         if self.ended.done():

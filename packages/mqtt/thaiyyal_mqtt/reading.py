@@ -17,15 +17,19 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.brokers import Rounds
+from thaiyyal_kit.brokers import Rounds, not_acknowledged
 from thaiyyal_kit.messages import KEY_HEADER, Format, identity, read_body, text_or_bytes, warning
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, Link
+from thaiyyal_mqtt.overflow import OverflowDetector
 
 # Above this buffer size, QoS 0 messages are dropped, and the broker has to redeliver the others.
 waiting_bytes_max: Final = 64 << 20
+# The unacknowledged messages that an MQTT 5 broker may send. A burst of this size does not fill the broker's queue.
+receive_max: Final = 8192
 
 _OVERHEAD_BYTES: Final = 4096  # The memory that paho's objects use for each message.
+_UNUSED_TOPIC: Final = "thaiyyal/never-subscribed"
 _FILTER: Final = re.compile(r"(?:(?:\+|[^+#/]*)/)*(?:[+#]|[^+#/]*)")
 _SHARED: Final = re.compile(r"^\$(?:share/[^/]+|queue)/")
 
@@ -36,6 +40,14 @@ _SESSION_LOST: Final = (
 _QOS_0_GRANTED: Final = (
     "The broker granted only QoS 0, so messages are lost whenever the trigger is paused or reconnects. "
     "Allow QoS 1 on the broker (Mosquitto: max_qos)."
+)
+_QOS_0_MISSED: Final = (
+    "The topic has QoS 0 messages, which the broker did not store while the trigger was disconnected. "
+    "Publish with QoS 1."
+)
+_OVERFLOW: Final = (
+    "So many messages waited in the broker that it may have dropped further ones. "
+    "Raise the broker's limit (Mosquitto: max_queued_messages), and set broker_queue_max to the same number."
 )
 _QOS_0_DROPPED: Final = (
     "QoS 0 messages were dropped, because they arrived faster than executions could start. "
@@ -51,6 +63,7 @@ async def messages(
     format: Format = "auto",
     retained: bool = False,
     session_s: int = 604_800,
+    broker_queue_max: int = 1000,
     ctx: TriggerContext,
 ) -> AsyncIterator[Event | Progress]:
     """Starts an execution for each message after the first subscription. The broker stores them during outages.
@@ -61,6 +74,8 @@ async def messages(
         format: How to decode `value`. `auto` tries JSON, then text, then bytes.
         retained: Also deliver the existing retained messages, once.
         session_s: How many seconds the broker stores messages while no node is reading. Defaults to a week.
+        broker_queue_max: How many messages the broker queues for a client, or 0 for no limit. A backlog of about
+            this size is reported as a possible loss.
     """
     if not topic or not _FILTER.fullmatch(checked_text(topic, "topic")):
         raise invalid(
@@ -68,46 +83,55 @@ async def messages(
         )
     if not 1 <= session_s < 1 << 32:
         raise invalid(f"session_s is {session_s}: give a number of seconds from 1")
+    if broker_queue_max < 0:
+        raise invalid(f"broker_queue_max is {broker_queue_max}: give a number of messages, or 0 for no limit")
     if ctx.begin not in ("earliest", "latest"):
         raise invalid("MQTT has no history to start from: omit begin")
     if ctx.dry_run:  # Use a separate client that takes no messages from a shared subscription.
         link, topic = connection.link(), _SHARED.sub("", topic)
     else:  # A session's subscriptions cannot be listed, so each filter gets its own session.
         link = connection.link(f"{ctx.name} {topic}", session_s)
-    subscription = _Subscription(connection, link, retained=retained or ctx.begin == "earliest")
-    await connection.connect(link, ctx.prefetch)
+    subscription = _Subscription(
+        connection, link, broker_queue_max, retained=retained or ctx.begin == "earliest"
+    )
+    await connection.connect(link, ctx.prefetch if ctx.dry_run else receive_max)
     try:
-        if getattr(ctx, "has_read", False) and not link.had_session:  # A 0.22.0 node does not set has_read.
-            yield warning(_SESSION_LOST)
+        was_away = getattr(ctx, "has_read", False)  # A 0.22.0 node does not set has_read.
+        if was_away and not link.had_session:
+            granted_s = getattr(link.offers, "SessionExpiryInterval", session_s)
+            limit = f" The broker retains sessions for only {granted_s} s." if granted_s < session_s else ""
+            yield warning(_SESSION_LOST + limit)
         granted_qos = await subscription.begin(topic)
         yield Progress() if granted_qos else warning(_QOS_0_GRANTED)
-        granted_s = getattr(link.offers, "SessionExpiryInterval", session_s)
-        if granted_s < session_s and not ctx.dry_run:
-            yield warning(
-                f"The broker retains this trigger's session for only {granted_s} s, although session_s is "
-                f"{session_s}, so a longer pause or outage loses messages. "
-                "Raise the broker's limit, or lower session_s."
-            )
         while True:
             message = await subscription.next()
+            if isinstance(message, str):
+                yield warning(message)
+                continue
+            if was_away and granted_qos and not message.qos and not message.retain:
+                was_away = False
+                yield warning(_QOS_0_MISSED)
             yield _event(
                 message, format, ack=partial(subscription.acknowledge, message) if message.qos else None
             )
-            if subscription.has_dropped:
-                subscription.has_dropped = False
-                yield warning(_QOS_0_DROPPED)
     finally:
         link.close()
 
 
 class _Subscription:
-    def __init__(self, connection: Mqtt, link: Link, *, retained: bool) -> None:
+    def __init__(self, connection: Mqtt, link: Link, queue_max: int, *, retained: bool) -> None:
         self._connection, self._link, self._wants_retained = connection, link, retained
         self._inbox: deque[MQTTMessage] = deque()
         self._size = 0
-        self._is_overrun = self.has_dropped = False
+        self._is_overrun = False
+        self.warnings: set[str] = set()
+        self._overflow = OverflowDetector(queue_max)
+        self._unsent_acks: list[MQTTMessage] = []
         self._has_news = asyncio.Event()
-        self._rounds = Rounds(lambda: self._answer(link.client.unsubscribe("thaiyyal/never-subscribed")[1]))
+        self._rounds = Rounds(self._send_acks)
+        link.client.on_subscribe = link.client.on_unsubscribe = partial(
+            self._on_response, link.client.on_subscribe
+        )
         link.client.on_message = self._on_message
         link.ended.add_done_callback(lambda _: self._has_news.set())
 
@@ -126,8 +150,9 @@ class _Subscription:
             raise StepFailed(text, code="permission_denied", retryable=False)
         return int(reason.value)
 
-    async def next(self) -> MQTTMessage:
-        while not self._inbox:
+    async def next(self) -> MQTTMessage | str:
+        """Return the next warning or message."""
+        while not self._inbox and not self.warnings:
             if self._is_overrun:
                 raise self._ended(
                     "the broker sent more messages than the prefetch limit, and will send them again"
@@ -136,6 +161,8 @@ class _Subscription:
                 raise self._ended(self._link.ended.result())
             self._has_news.clear()
             await self._has_news.wait()
+        if self.warnings:
+            return self.warnings.pop()
         message = self._inbox.popleft()
         self._size -= _OVERHEAD_BYTES + len(message.payload)
         if message.qos and self._link.ended.done():  # Another reader may have received it by now.
@@ -143,17 +170,39 @@ class _Subscription:
         return message
 
     def acknowledge(self, message: MQTTMessage) -> Awaitable[None]:
-        self._link.client.ack(message.mid, message.qos)
+        if self._link.ended.done():
+            raise not_acknowledged(self._ended(self._link.ended.result()))
+        self._unsent_acks.append(message)
         return self._rounds.next()
+
+    async def _send_acks(self) -> None:
+        """Send the acknowledgements between two requests that have no effect. See overflow.py."""
+        client, acks, self._unsent_acks = self._link.client, self._unsent_acks, []
+        client.unsubscribe(_UNUSED_TOPIC)
+        for each in acks:
+            client.ack(each.mid, each.qos)
+        await self._answer(client.unsubscribe(_UNUSED_TOPIC)[1])
+
+    def _on_response(self, forward: Any, *arguments: object) -> None:
+        self._overflow.on_response()
+        self._link.request_more_data()
+        forward(*arguments)
+
+    def _warn(self, text: str) -> None:
+        self.warnings.add(text)
+        self._has_news.set()
 
     def _on_message(self, _client: object, _: object, message: MQTTMessage) -> None:
         is_full = self._size >= waiting_bytes_max
+        self._link.messages += 1
+        if message.qos and self._overflow.on_message():
+            self._warn(_OVERFLOW)
         if message.retain and not self._takes_retained(message):
             self._link.client.ack(message.mid, message.qos)
         elif message.qos and (is_full or self._is_overrun):
             self._is_overrun = True
         elif is_full:
-            self.has_dropped = True
+            self._warn(_QOS_0_DROPPED)
         else:
             self._inbox.append(message)
             self._size += _OVERHEAD_BYTES + len(message.payload)

@@ -6,20 +6,27 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from aiormq.abc import DeliveredMessage
 from aiormq.exceptions import ChannelPreconditionFailed
 
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.brokers import Rounds
-from thaiyyal_kit.messages import Format, identity, read_body
+from thaiyyal_kit.brokers import Rounds, not_acknowledged
+from thaiyyal_kit.messages import Format, identity, read_body, warning
 from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 from thaiyyal_rabbitmq.decoding import UNREADABLE, plain
+from thaiyyal_rabbitmq.idle_consumer import consume_nothing
 
 _QUIET_S: Final = 1.0  # After this idle time, the backlog is counted again, until it is zero.
 _OF_A_DELIVERY: Final = ("x-delivery-count", "x-acquired-count")
+_RENEW_S: Final = 1.0
+_DELIVERY_LIMIT: Final = 20  # The default of RabbitMQ 4.
+_NEAR_DELIVERY_LIMIT: Final = (
+    f"A message was returned to its queue {_DELIVERY_LIMIT} times. Unless the queue has a higher delivery-limit, "
+    "RabbitMQ deletes or dead-letters it if it is returned again."
+)
 
 
 @trigger("rabbitmq.messages")
@@ -39,23 +46,34 @@ async def messages(
     if ctx.begin not in ("earliest", "latest"):
         raise invalid("a queue is read from its oldest message: leave begin out")
     consumer = _Consumer(connection, queue)
+    if not ctx.prefetch:  # The node's reader is blocked.
+        await consumer.keep_queue(f"thaiyyal keepalive {ctx.name}")
     if ctx.dry_run:
         async with consumer.connected(f"thaiyyal dry run {ctx.name}"):
             lent = await consumer.borrow(ctx.prefetch)
         for each in lent:
             yield _event(each, format)
         return
-    async with consumer.connected(f"thaiyyal trigger {ctx.name}"):
-        told = consumer.behind
-        await consumer.begin(ctx.prefetch)
-        yield Progress(behind=told)
-        while True:
-            delivery = await consumer.next(_QUIET_S if told else None)
+    try:
+        async with consumer.connected(f"thaiyyal trigger {ctx.name}"):
             told = consumer.behind
-            if delivery is None:
-                yield Progress(behind=told)
-            else:
+            await consumer.begin(ctx.prefetch)
+            yield Progress(behind=told)
+            while True:
+                delivery = await consumer.next(_QUIET_S if told else None)
+                told = consumer.behind
+                if delivery is None:
+                    yield Progress(behind=told)
+                    continue
+                if (delivery.header.properties.headers or {}).get("x-delivery-count") == _DELIVERY_LIMIT:
+                    yield warning(_NEAR_DELIVERY_LIMIT)
                 yield _event(delivery, format, ack=partial(consumer.acknowledge, delivery), behind=told)
+    except StepFailed as error:
+        if error.code == "not_found" and (consumer.was_found or getattr(ctx, "has_read", False)):
+            yield warning(
+                f"The queue {queue} has disappeared. If it was deleted or has expired, so have its messages."
+            )
+        raise
 
 
 class _Consumer:
@@ -67,6 +85,7 @@ class _Consumer:
         self._inbox: asyncio.Queue[DeliveredMessage | StepFailed] = asyncio.Queue()
         self._rounds = Rounds(self._settle)
         self._started_tag = self._settled_tag = self._ready = self._consumers = 0
+        self.was_found = False
 
     @property
     def behind(self) -> int:
@@ -80,7 +99,17 @@ class _Consumer:
             async with self._asking():
                 self._channel: Any = await self._open_channel()
             await self._settle()
+            self.was_found = True
             yield
+
+    async def keep_queue(self, name: str) -> NoReturn:
+        """Keep the queue in use without fetching a message, so that `x-expires` does not delete it."""
+        async with self.connected(name):
+            is_quorum_queue = await self._is_quorum_queue()
+            while not is_quorum_queue:  # A passive declaration counts as use of a classic queue.
+                await asyncio.sleep(_RENEW_S)
+                await self._settle()
+        await consume_nothing(self._connection, self._queue, name)
 
     async def borrow(self, count: int) -> list[DeliveredMessage]:
         """Fetch messages for a dry run.
@@ -139,6 +168,8 @@ class _Consumer:
 
     def acknowledge(self, delivery: DeliveredMessage) -> Awaitable[None]:
         """Acknowledge this delivery and all earlier ones."""
+        if self._closing.done():
+            raise not_acknowledged(self._ended("the broker has taken its messages back"))
         self._started_tag = delivery.delivery_tag or 0
         return self._rounds.next()
 

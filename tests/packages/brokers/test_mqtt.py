@@ -13,7 +13,7 @@ from tests.packages.servers.certificates import certificates
 from tests.packages.servers.mqtt import MISSING, Mosquitto
 from tests.transcripts import transcribed
 from tests.waiting import until
-from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
+from thaiyyal import ConnectionFailed, Progress, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_mqtt import Mqtt, messages, publish
 
@@ -149,9 +149,9 @@ async def test_messages_that_overflow_the_buffer_are_redelivered_unless_qos_0(
     async with subscribed(bus, topic) as events:
         server.send(topic, [b"0", b"1"])
         server.send(topic, [b"dropped"], qos=0)
-        await until(lambda: events.ag_frame.f_locals["subscription"].has_dropped)
-        assert await values(events, 1) == [0]
+        await until(lambda: events.ag_frame.f_locals["subscription"].warnings)
         assert (await anext(events)).warning
+        assert await values(events, 1) == [0]
         with pytest.raises(ConnectionFailed, check=transcribed()):
             await anext(events)
     async with subscribed(bus, topic) as events:
@@ -168,6 +168,51 @@ async def test_a_lost_session_is_reported(bus, topic):
     assert not await first_warning(topic, has_read=False)
     assert not await first_warning(topic, has_read=True)
     assert await first_warning(f"{topic}/without-session", has_read=True)
+
+
+async def drain(server, topic, events, at_least):
+    """Acknowledge all waiting messages, and return their number and the warnings."""
+    count, warnings, acks = 0, [], []
+    async for each in events:
+        if isinstance(each, Progress):
+            warnings.append(each.warning)
+        elif each.value["value"] == "last":
+            break
+        else:
+            count += 1
+            acks.append(each.ack())
+            if count == at_least:
+                server.send(topic, [b"last"])
+    await asyncio.gather(*acks)
+    return count, warnings
+
+
+@both_protocols
+@pytest.mark.parametrize(("sent", "is_away"), [(800, True), (1500, True), (800, False), (3000, False)])
+async def test_a_possible_overflow_is_reported_only_if_messages_are_missing(
+    server, bus, topic, sent, is_away
+):
+    payloads = [b"%d" % each for each in range(sent)]
+    async with subscribed(bus, topic):
+        pass
+    if is_away:
+        server.send(topic, payloads)
+    async with subscribed(bus, topic) as events:
+        if not is_away:
+            await asyncio.to_thread(server.send, topic, payloads)
+        count, warnings = await drain(server, topic, events, min(sent, 1000))
+    is_lost = sent > 1000 and (is_away or not bus.is_v5)
+    assert (count < sent, bool(warnings)) == (is_lost, is_lost)
+
+
+async def test_qos_0_messages_after_a_reconnection_are_a_possible_loss(server, bus, topic):
+    async with subscribed(bus, topic):
+        pass
+    async with aclosing(messages(connection=bus, topic=topic, ctx=TriggerContext(has_read=True))) as events:
+        assert not (await anext(events)).warning
+        server.send(topic, [b"0", b"1"], qos=0)
+        assert "QoS 0" in (await anext(events)).warning
+        assert await values(events, 2) == [0, 1]
 
 
 @pytest.mark.parametrize("protocol", ["v5", "v3.1.1"])

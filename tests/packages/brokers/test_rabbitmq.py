@@ -146,11 +146,11 @@ async def test_a_dry_run_takes_nothing_from_a_quorum_queue(server, bus, queue):
 
 
 @pytest.mark.parametrize(("session_s", "warnings"), [(86_400, 0), (604_800, 1)])
-async def test_the_mqtt_trigger_warns_if_rabbitmq_shortens_its_session(server, bus, session_s, warnings):
-    topic = uuid.uuid4().hex
+async def test_a_lost_mqtt_session_names_the_limit_of_rabbitmq(server, bus, session_s, warnings):
+    topic, ctx = uuid.uuid4().hex, TriggerContext(has_read=True)
     async with (
         opened(Mqtt(**server.plain() | {"port": server.mqtt_port})) as mqtt,
-        reading(mqtt_messages, connection=mqtt, topic=topic, session_s=session_s) as source,
+        reading(mqtt_messages, connection=mqtt, topic=topic, session_s=session_s, ctx=ctx) as source,
     ):
 
         async def is_routed():
@@ -161,7 +161,36 @@ async def test_the_mqtt_trigger_warns_if_rabbitmq_shortens_its_session(server, b
 
         await until(is_routed)
         await source.take()
-    assert ["86400" in each for each in source.warnings] == [True] * warnings
+    assert ["86400" in each for each in source.warnings] == [bool(warnings)]
+
+
+async def test_a_queue_that_has_disappeared_is_a_possible_loss(bus):
+    events = messages(connection=bus, queue="expired", ctx=TriggerContext(has_read=True))
+    assert (await anext(events)).warning
+    with pytest.raises(StepFailed, check=lambda error: error.code == "not_found"):
+        await anext(events)
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+async def test_a_keepalive_outlasts_the_expiry_and_takes_no_message(server, bus, kind):
+    queue, unused = f"kept/{kind}", f"unused-{kind}"
+    await server.create(queue, kind, **{"x-expires": 3000, "x-single-active-consumer": True})
+    await server.send(queue, [b"1"])
+    events = messages(connection=bus, queue=queue, ctx=TriggerContext(prefetch=0, dry_run=True))
+    keepalive = asyncio.create_task(anext(events))
+    await server.create(unused, kind, **{"x-expires": 8000})
+
+    async def has_expired():
+        """Publishing does not count as use of a queue."""
+        return not (await run_step(publish, connection=bus, key=unused, value=1, mandatory=False))["routed"]
+
+    try:
+        await until(has_expired, every_s=0.5)
+        async with read(bus, queue) as source:
+            [event] = await source.take()
+        assert (event.value["value"], event.redelivered, keepalive.done()) == (1, False, False)
+    finally:
+        keepalive.cancel()
 
 
 async def test_a_dry_run_requeues_everything_and_takes_nothing_from_a_consumer(server, bus, queue):

@@ -415,6 +415,7 @@ class TenantScenario:
         self.until("/v1/schedules/tickets/log", lambda found: found["items"])
         do("pauseSchedule", name="tickets")
         do("beginTriggerElsewhere", name="tickets", at="latest")
+        do("clearTriggerLoss", name="tickets")
 
     def templates(self) -> None:
         do, template = self.do, greeting()

@@ -31,8 +31,9 @@ class MessageTriggerStatus:
     """The status of a message trigger.
 
     `state` is `reading`, `starting`, `paused`, `held_back`, `failing` or `no_node`, and `why` explains the last three.
-    `lag` is the number of waiting messages, if the server reports it. `warnings` describes conditions under which
-    the server has lost messages, or can lose them. In lists, `last_refused` and `partitions` are empty.
+    `lag` is the number of waiting messages, if the server reports it. `warnings` says why the trigger may
+    have lost messages, and `possible_loss` has the times `first_at` and `last_at`. Both stay until
+    `schedules.clear_loss` is called. In lists, `last_refused` and `partitions` are empty.
     """
 
     type: str
@@ -51,6 +52,7 @@ class MessageTriggerStatus:
     )
     partitions: tuple[Partition, ...]
     warnings: tuple[str, ...] = ()
+    possible_loss: Mapping[str, Any] | None = None
 
     lag = RenamedField[int | None]()
 

@@ -20,8 +20,10 @@ from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import StartRequest
 from node.errors import RequestInvalid
+from node.feature_levels import LEVEL_0_24
 from node.features.triggers.definition import ScheduleBody, ScheduleDefinition, definition_of
 from node.features.triggers.message_triggers.queries import (
+    ClearLoss,
     GetRejectedMessage,
     PeekMessages,
     SeekTrigger,
@@ -108,6 +110,20 @@ async def seek_trigger(call: Call, body: BeginBody) -> ScheduleResponse:
         SeekTrigger(*key, body.partition, body.at or "", body.position, idempotency_key)
     )
     return ScheduleResponse.of(view)
+
+
+@Route(
+    "POST /v1/schedules/{name}/clear-loss",
+    "clearTriggerLoss",
+    Permission.OPERATE,
+    problems=(404, 409, 503),
+    resource=CHECKED_ON_LOOKUP,
+    row="schedules name",
+)
+async def clear_trigger_loss(call: Call) -> ScheduleResponse:
+    """Clear the record that a message trigger may have lost messages."""
+    call.check_level(LEVEL_0_24, "records of lost messages")
+    return ScheduleResponse.of(await call.call_leader(ClearLoss(call.caller.tenant, call.parameters["name"])))
 
 
 @Route(

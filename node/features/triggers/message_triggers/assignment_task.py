@@ -16,7 +16,7 @@ from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
 from node.errors import Conflict, ThaiyyalError
 from node.features.triggers.definition import ScheduleDefinition, definition_of
-from node.features.triggers.message_triggers.queries import GetConsumerConfig, UpdatePartitions
+from node.features.triggers.message_triggers.queries import GetConsumerConfig, RecordLoss, UpdatePartitions
 from node.features.triggers.message_triggers.wire import (
     WARNINGS_MAX,
     AssignmentFailure,
@@ -35,6 +35,7 @@ STOP_S: Final = 1.5
 _PAUSE_S, _PAUSE_S_MAX = 0.5, 15.0
 _LIST_EVERY_S: Final = 30.0
 _RATE_S: Final = 10.0
+_RECORD_RETRY_S: Final = 5.0
 _NAME_CHARS_MAX, _MESSAGE_CHARS_MAX = 500, 1000
 
 
@@ -94,7 +95,8 @@ class AssignmentTask:
         self._lag: int | None = None
         self._failure: AssignmentFailure | None = None
         self._failures = 0
-        self._warnings: tuple[str, ...] = ()
+        self._warnings: tuple[str, ...] = ()  # Possible losses that are not in the Raft log yet.
+        self._last_warning, self._record_at = "", 0.0
         self._rate, self._rate_at = 0.0, self._loop.time()
 
     async def _work(self) -> None:
@@ -168,12 +170,25 @@ class AssignmentTask:
         self._consumer_context.counts["failures"] += 1
 
     def _warn(self, text: str) -> None:
-        """Show a warning from the trigger's package until the assignment ends."""
+        """Note why the trigger may have lost messages. `_record_warnings` makes that permanent."""
         text = text[:_MESSAGE_CHARS_MAX]
-        if text not in self._warnings:
-            self._warnings = (text, *self._warnings)[:WARNINGS_MAX]
+        self._warnings = tuple(dict.fromkeys((text, *self._warnings)))[:WARNINGS_MAX]
+        if text != self._last_warning:
+            self._last_warning = text
             extra = {"event": "triggers.warning", "warning": text, **self._log_fields()}
-            log.warning("a trigger reported a warning", extra=extra)
+            log.warning("a trigger may have lost messages", extra=extra)
+
+    async def _record_warnings(self) -> None:
+        """Commit the pending warnings. Until that succeeds, as in a rolling upgrade, the status report has them."""
+        while self._warnings and self._loop.time() >= self._record_at:
+            try:
+                await self._consumer_context.call_leader(
+                    RecordLoss(*self._assignment[:2], self._warnings[-1])
+                )
+            except ThaiyyalError:
+                self._record_at = self._loop.time() + _RECORD_RETRY_S
+            else:
+                self._warnings = self._warnings[:-1]
 
     def _log_fields(self) -> dict[str, str | None]:
         return dict(zip(("tenant", "schedule", "partition"), self._assignment, strict=True))

@@ -7,6 +7,7 @@ never needs the outcome of an in-doubt write: if the original still arrives, onl
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from contextlib import nullcontext
 from typing import Final
@@ -38,6 +39,8 @@ If all partitions sent their backlogs at once, the leader would miss its heartbe
 _BATCH_BYTES_MAX: Final = 4 * 1024 * 1024
 _TIME_SLICE_S: Final = 0.005
 """The time spent rendering inputs before yielding to the event loop."""
+_PROGRESS_CHECK_S: Final = 1.0
+"""The longest time between two checks of the capacity, if the state machine does not limit the queued runs."""
 _NON_MESSAGE_ERRORS: Final = (CLASSIFICATION_NEEDED, KEYS_NEEDED, "payload_unknown")
 
 
@@ -51,6 +54,8 @@ class LedgerCommitter:
         builder: MessageStartBuilder,
         classification_query: GetInputClassification,
         config_query: GetConsumerConfig,
+        *,
+        is_unlimited: bool,
     ) -> None:
         self._consumer_context = consumer_context
         self._key = key
@@ -64,6 +69,8 @@ class LedgerCommitter:
         self._refused: dict[int, tuple[str, bool]] = {}
         self._batch_size = _BATCH_SIZE_MAX
         self._needs_progress_check = False  # Capacity is low, or a write is in doubt.
+        self._is_unlimited = is_unlimited
+        self._checked_at = -math.inf
         self.obstacle: ThaiyyalError | None = None
 
     async def send(self, steps: Sequence[PlannedLedgerStep]) -> int:
@@ -116,7 +123,9 @@ class LedgerCommitter:
 
     async def _send(self, steps: Sequence[PlannedLedgerStep]) -> int:
         first, limit = steps[0].step, self._batch_size
-        if self._needs_progress_check:
+        now = asyncio.get_running_loop().time()
+        if self._needs_progress_check or (self._is_unlimited and now - self._checked_at >= _PROGRESS_CHECK_S):
+            self._checked_at = now
             progress = await self._progress(first.reading)
             if progress.steps > first.number:
                 return progress.steps - first.number

@@ -12,7 +12,8 @@ returning only some of them would change their order. On demand, the reader ther
 redelivered message until the next execution can start: the broker answers an acknowledgement with the next delivery.
 
 The reader stays subscribed in both modes. The broker would otherwise delete an `auto-delete` queue, let an `x-expires`
-queue expire, or activate a standby consumer, and a stream would skip messages.
+queue expire, or activate a standby consumer, and a stream would skip messages. A reader that is blocked may have no
+subscription, so it also runs the trigger as a dry run with a prefetch of 0, which keeps the queue in use.
 """
 
 from __future__ import annotations
@@ -28,11 +29,6 @@ DELIVERY_LIMITED: Final = {"rabbitmq.messages"}
 
 Other triggers must connect at once: an MQTT broker, for example, does not store QoS 0 messages for an absent client.
 """
-
-BACKLOG_RISKS: Final = {
-    "mqtt.messages": "An MQTT broker silently drops messages when the session's queue is full (Mosquitto: 1,000)",
-}
-"""A sentence for the status of a held-back trigger, if its server can lose messages without telling the client."""
 
 
 def needs_flow_control(subscription: TriggerSubscription | None) -> bool:

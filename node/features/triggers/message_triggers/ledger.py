@@ -15,8 +15,8 @@ Keys move through four lists:
 
 An acknowledgement cannot reach the Raft log and the server atomically. If the server is first, an interruption leaves
 the key of a message that is never redelivered, and an equal message is mistaken for it. If the log is first, an
-interruption starts a message twice. The server is therefore first as long as contents are unique, and the log is first
-once the partition `has_equals`.
+interruption starts a message twice. The log is therefore first once the partition `has_equals`, which is from its first
+message without an ID on, unless the user has declared that contents are unique.
 """
 
 from __future__ import annotations
@@ -38,8 +38,6 @@ ACKED_IDS_MAX: Final = 32_768
 """The number of acknowledged IDs that a partition remembers. A killed broker redelivers its last few seconds."""
 ORPHANED_IDS_MAX: Final = 4096
 """The most unacknowledged IDs retained from interrupted sessions. They never expire; the oldest are evicted."""
-RECENT_CONTENTS_MAX: Final = 1024
-"""The number of recent messages without IDs that a session checks for equal content."""
 LEFTOVER_KEYS_MAX: Final = ACKED_IDS_MAX + 10_000
 """The most keys retained from earlier sessions and from before the last sweep. The oldest are evicted."""
 BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -148,11 +146,11 @@ class LedgerPlanner:
         has_positions: bool,
         batch: int,
         salt: str,
-        equals: bool | None = None,
+        equals: bool = True,
     ) -> None:
         """Create a planner whose steps have at most `batch` messages.
 
-        `equals` says whether distinct messages can have equal content. If it is None, the planner detects that.
+        `equals` says whether distinct messages can have equal content.
         """
         self.ledger = ledger
         self._partition = partition
@@ -160,12 +158,11 @@ class LedgerPlanner:
         self._batch = batch
         self._salt = salt.encode()
         self._equals = equals
-        self._contents = bytearray()
 
     @property
     def releases_first(self) -> bool:
         """Whether an acknowledgement must be in the Raft log before it is sent to the server."""
-        return self.ledger.has_equals and self._equals is not False
+        return self.ledger.has_equals and self._equals
 
     def plan(self, reads: Sequence[TriggerItem]) -> list[PlannedLedgerStep]:
         """Group events into steps. Only the last step can have no messages, and events after it change nothing."""
@@ -197,6 +194,15 @@ class LedgerPlanner:
                 self.ledger.released + sum(len(each.step.keys) for each in steps) // KEY_BYTES
             )
 
+    def restore(self, steps: Sequence[PlannedLedgerStep]) -> LedgerStep:
+        """Return a step that makes the ledger expect these released messages again. The session must then end.
+
+        It follows `steps`, the last committed ones. If the step that was planned with its number is applied instead,
+        the messages start twice.
+        """
+        keys = b"".join([each.step.keys for each in steps])
+        return LedgerStep(self._partition, self.ledger.reading, steps[-1].step.number + 1, keys=keys)
+
     def _next_step(self) -> LedgerStep:
         return LedgerStep(self._partition, self.ledger.reading, self.ledger.steps, self.ledger.released)
 
@@ -221,7 +227,7 @@ class LedgerPlanner:
     def _is_duplicate(self, step: LedgerStep, read: TriggerItem) -> bool:
         """Return whether the message is a duplicate. In both cases, add its key to `unacked`."""
         ledger, key, is_known = self.ledger, self._key_of(read), False
-        if read.id is None and not ledger.has_equals and self._detect_equal_messages(read, key):
+        if read.id is None and self._equals and not ledger.has_equals:
             step.finds_equals = True
             ledger.record_equal_messages()
         if read.redelivered and _remove_key(ledger.left, key):
@@ -234,14 +240,6 @@ class LedgerPlanner:
         ledger.unacked += key
         step.keys += key
         return is_known
-
-    def _detect_equal_messages(self, read: TriggerItem, key: bytes) -> bool:
-        if self._equals is not None or read.problem:
-            return bool(self._equals)
-        is_known = _find_key(self._contents, key) >= 0
-        self._contents += key
-        del self._contents[: -RECENT_CONTENTS_MAX * KEY_BYTES]
-        return is_known or (not read.redelivered and _find_key(self.ledger.left, key) >= 0)
 
     def _key_of(self, read: TriggerItem) -> bytes:
         content = read.problem if read.problem and read.value is None else read.value

@@ -16,7 +16,6 @@ from node.features.triggers.definition import definition_of
 from node.features.triggers.input_mapping import DeclaredInputs
 from node.features.triggers.lookups import declared_inputs, is_workflow_classified
 from node.features.triggers.message_triggers import state as commands
-from node.features.triggers.message_triggers.flow_control import needs_flow_control
 from node.features.triggers.message_triggers.leader_state import (
     consumer_requirements,
     eligible_nodes,
@@ -24,6 +23,12 @@ from node.features.triggers.message_triggers.leader_state import (
     registry_of,
 )
 from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
+from node.features.triggers.message_triggers.losses import (
+    SHORT_CAPACITY,
+    backlog_capacity,
+    is_recorded,
+    queues_everything,
+)
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger, paused_of
 from node.features.triggers.message_triggers.validation import build_trigger, retains_positions
 from node.features.triggers.message_triggers.wire import (
@@ -32,7 +37,7 @@ from node.features.triggers.message_triggers.wire import (
     PeekedMessage,
     PeekRequest,
 )
-from node.features.triggers.message_triggers.workflow_capacity import workflow_capacity
+from node.features.triggers.rows import NAME
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.runs.claims import count_waiting_runs
 from node.features.triggers.views import ScheduleView, get_authorized_schedule, schedule_view
@@ -110,17 +115,14 @@ class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag
         only_signals = definition.body.signal is not None and not definition.body.signal.start
         if (refusal := leader.starts.refusal(self.tenant, only_signals=only_signals)) is not None:
             return ReadSessionProgress(steps, 0, refusal.message, messages=row.messages)
+        if queues_everything(state, key):
+            capacity = max(backlog_capacity(leader), waiting_max - state.count_runs(NAME, *key))
+            why = "the queued runs have nearly reached the limit executions_in_memory_max or state_bytes_max"
+            return ReadSessionProgress(steps, capacity, why, capacity < SHORT_CAPACITY, row.messages)
         concurrency = definition.body.concurrency
         waiting = count_waiting_runs(state, key, concurrency.max if concurrency.key is None else None)
         why = f"{waiting_max} runs are already queued (concurrency.max: {concurrency.max})"
         capacity = max(waiting_max - waiting, 0)
-        if needs_flow_control(definition.subscription):
-            free = workflow_capacity(state, self.tenant, definition, is_connecting=not steps)
-            if free is not None and free < capacity:
-                capacity, why = (
-                    free,
-                    "the workflow rejects further starts (limit concurrency.max of the workflow)",
-                )
         return ReadSessionProgress(steps, capacity, why, waiting > 0, row.messages)
 
 
@@ -187,6 +189,33 @@ class UpdatePartitions(Mutation[None], frozen=True, tag=353):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         command = commands.UpdatePartitionsCommand(*msgspec.structs.astuple(self))
         await leader.commands.propose(command, size=sum(map(len, self.partitions)))
+
+
+class RecordLoss(Mutation[None], frozen=True, tag=630):
+    """Records that a trigger may have lost messages."""
+
+    allowed_callers = "any node"
+    is_remembered = False
+    tenant: str
+    name: str
+    reason: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if not is_recorded(leader.state, (self.tenant, self.name), self.reason, leader.consensus_wall_time()):
+            await leader.commands.propose(commands.RecordLossCommand(self.tenant, self.name, self.reason))
+
+
+class ClearLoss(Mutation[ScheduleView], frozen=True, tag=631):
+    """Clears the record that a trigger may have lost messages. Raises `NotFound` or `Conflict`."""
+
+    allowed_callers = "any node"
+    tenant: str
+    name: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
+        get_authorized_schedule(leader, (self.tenant, self.name))
+        await leader.commands.propose(commands.ClearLossCommand(self.tenant, self.name))
+        return schedule_view(leader, (self.tenant, self.name), 0)
 
 
 class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from node.cluster.payloads.queries import GetInputClassification
-from node.errors import Conflict, ThaiyyalError
+from node.errors import Conflict, Overloaded, ThaiyyalError
 from node.features.triggers.definition import definition_of
 from node.features.triggers.message_triggers.assignment_task import (
     AssignmentTask,
@@ -16,23 +17,28 @@ from node.features.triggers.message_triggers.assignment_task import (
     source_of,
 )
 from node.features.triggers.message_triggers.committer import LedgerCommitter, is_capacity_error
-from node.features.triggers.message_triggers.flow_control import (
-    BACKLOG_RISKS,
-    FlowControl,
-    needs_flow_control,
-)
+from node.features.triggers.message_triggers.flow_control import FlowControl, needs_flow_control
 from node.features.triggers.message_triggers.ledger import LedgerPlanner, PlannedLedgerStep
+from node.features.triggers.message_triggers.losses import DROPS_SILENTLY, DROPS_UNREAD
 from node.features.triggers.message_triggers.queries import (
+    AdvanceLedger,
     GetConsumerConfig,
     GetReadSessionProgress,
     OpenReadSession,
     ReleaseMessages,
 )
+from node.features.triggers.message_triggers.queue_keepalive import QueueKeepalive
 from node.features.triggers.message_triggers.rows import PartitionKey
 from node.features.triggers.message_triggers.start_requests import MessageStartBuilder
 from node.features.triggers.message_triggers.subscription import TriggerSubscription
 from node.features.triggers.message_triggers.wire import AssignmentKey
-from node.worker.hosts.interfaces import HostFailed, TriggerEventStream, TriggerItem, TriggerReadOptions
+from node.worker.hosts.interfaces import (
+    AcknowledgementNotSent,
+    HostFailed,
+    TriggerEventStream,
+    TriggerItem,
+    TriggerReadOptions,
+)
 from thaiyyal._backoff import Backoff
 from thaiyyal.contract.triggers import TriggerContext, position_bytes_max
 
@@ -48,6 +54,14 @@ _RELEASE_S: Final = 0.01
 """The time that acknowledgements wait for a step to carry them to the Raft log, before they are sent separately."""
 _BACKOFF_S, _BACKOFF_S_MAX = 0.02, 1.0
 _RELEASE_RETRY_S: Final = 0.2
+_OUTAGE_S, _OUTAGE_FAILURES = 10.0, 5
+"""The time without a start, and the number of failed connections, from which an error counts as an outage."""
+_REASON_CHARS_MAX: Final = 500
+_AT_LIMIT: Final = (
+    "The trigger stopped reading at a limit, and its broker stores only a limited number of messages. "
+    "Raise concurrency.max, add workers, or raise the limit."
+)
+_OUTAGE: Final = "An error stopped the trigger, and its broker stores only a limited number of messages."
 
 
 class PartitionReader(AssignmentTask):
@@ -60,11 +74,23 @@ class PartitionReader(AssignmentTask):
     _unswept_s = 0.0
     _leftover_keys = b""  # The ledger's `left` at the end of the last session.
     _has_read = False
-    _backlog_risk = ""
+    _drops_silently = False
 
     def __init__(self, consumer_context: ConsumerContext, assignment: AssignmentKey, stamp: int) -> None:
         super().__init__(consumer_context, assignment, stamp)
         self._flow = FlowControl()
+        self._keepalive = QueueKeepalive(consumer_context.sources)
+
+    async def run(self) -> None:
+        async with self._keepalive.running():
+            await super().run()
+
+    async def _run_once(self) -> None:
+        await super()._run_once()
+        if self._drops_silently and self._has_read and self._failures >= _OUTAGE_FAILURES:
+            self._warn(_OUTAGE)
+        self._record_at = 0.0  # The assignment may move to another node now.
+        await self._record_warnings()
 
     async def _work(self) -> None:
         consumer_context, (tenant, name, partition) = self._consumer_context, self._assignment
@@ -93,12 +119,15 @@ class PartitionReader(AssignmentTask):
             builder,
             GetInputClassification(tenant, None, body.workflow, body.version),
             config_query,
+            is_unlimited=subscription.type in DROPS_UNREAD,
         )
         self._released = 0
         if ledger.left != self._leftover_keys or self._failures:
             self._unswept_s = 0.0
-        self._backlog_risk = BACKLOG_RISKS.get(subscription.type, "")
+        self._drops_silently = subscription.type in DROPS_SILENTLY
+        source = source_of(tenant, definition, trigger.pin)
         if needs_flow_control(subscription):
+            self._keepalive.prepare(source, partition, trigger.known_as)
             if not (capacity := await self._wait_for_capacity(tests_start=True)):
                 return
             subscription = replace(subscription, prefetch=self._flow.begin(subscription, capacity))
@@ -111,7 +140,6 @@ class PartitionReader(AssignmentTask):
             prefetch=subscription.prefetch,
             has_read=self._has_read or ledger.position is not None,
         )
-        source = source_of(tenant, definition, trigger.pin)
         try:
             async with consumer_context.sources.read(
                 source, TriggerReadOptions(partition, ledger.position, context)
@@ -137,9 +165,11 @@ class PartitionReader(AssignmentTask):
             try:
                 taken = await self._wait_for(wait_s, reading.take)
             except HostFailed:
-                await self._process(reading, reads)
+                await self._process(reading, reads, subscription)
                 raise
             self._set_healthy()
+            if taken is None and wait_s >= _QUIET_S:
+                self._keepalive.stop()
             if taken == [] or (taken is None and wait_s == _IDLE_S):
                 self._failures = 0
             now, waited = self._loop.time(), len(reads)
@@ -151,7 +181,7 @@ class PartitionReader(AssignmentTask):
                 batch_deadline = now + subscription.batch_within_s
             self._flow.record(reads)
             last = reads[count - 1] if count else None
-            await self._process(reading, reads[:count])
+            await self._process(reading, reads[:count], subscription)
             del reads[:count]
             if not count or taken is None:
                 await self._release()
@@ -191,7 +221,38 @@ class PartitionReader(AssignmentTask):
         if self._planner.ledger.left or self._planner.ledger.acked:
             await self._commit(reading, [self._planner.sweep()])
 
-    async def _process(self, reading: TriggerEventStream, reads: list[TriggerItem]) -> None:
+    async def _process(
+        self, reading: TriggerEventStream, reads: list[TriggerItem], subscription: TriggerSubscription
+    ) -> None:
+        """Start and acknowledge the events, up to a message that cannot be stored."""
+        for at, read in enumerate(reads):
+            if read.is_message and read.problem and read.value is None:
+                place = f"the message at {read.position[:100]}" if read.position else "a message"
+                if subscription.skip_unstorable:
+                    self._warn(
+                        f"The trigger skipped {place} that it could not store, as skip_unstorable allows."
+                    )
+                    continue
+                await self._start_events(reading, reads[:at])
+                await self._halt(f"{place} cannot be stored: {read.problem.removeprefix('the message: ')}")
+                return
+        await self._start_events(reading, reads)
+
+    async def _halt(self, why: str) -> None:
+        """Wait until the reader stops. Reconnecting would use up the delivery limit of the prefetched messages."""
+        advice = (
+            "Pause the trigger, remove or correct the message, and resume. "
+            'To discard such messages, add "skip_unstorable": true to `when`'
+        )
+        self._record_failure(HostFailed(f"{why[:_REASON_CHARS_MAX]}. {advice}", code="message_unstorable"))
+        self._failures = 0  # Another node would fail too.
+        backoff = Backoff(_BACKOFF_S_MAX, _IDLE_S)
+        while not self._is_stopping:
+            if self._drops_silently:
+                self._warn(_OUTAGE)
+            await self._back_off(backoff)
+
+    async def _start_events(self, reading: TriggerEventStream, reads: list[TriggerItem]) -> None:
         lag = None
         for read in reads:
             lag = lag if read.behind is None else read.behind
@@ -199,6 +260,7 @@ class PartitionReader(AssignmentTask):
                 self._warn(read.problem)
             if read.position is not None and len(read.position.encode()) > position_bytes_max:
                 raise HostFailed(f"a position has more than {position_bytes_max} bytes", code="too_large")
+        await self._record_warnings()
         steps = self._planner.plan(reads)
         if lag is not None:
             self._lag = lag + sum([each.step.messages for each in steps])
@@ -211,14 +273,17 @@ class PartitionReader(AssignmentTask):
 
         Raises `ReadSessionSuperseded` or `HostFailed`.
         """
-        backoff = Backoff(_BACKOFF_S, _BACKOFF_S_MAX)
+        backoff, progress_at = Backoff(_BACKOFF_S, _BACKOFF_S_MAX), self._loop.time()
         while steps and not self._is_stopping:
             count = await self._committer.send(steps)
             if count:
                 await self._acknowledge(reading, steps[:count])
                 steps = steps[count:]
                 backoff.reset()
+                progress_at = self._loop.time()
             self._report_obstacle()
+            if steps and self._drops_silently:
+                self._warn_if_stopped(self._loop.time() - progress_at)
             if steps and (self._committer.obstacle is not None or not count):
                 await self._back_off(backoff)
         return not steps
@@ -228,13 +293,24 @@ class PartitionReader(AssignmentTask):
         if obstacle is None or isinstance(obstacle, Conflict):
             self._set_healthy()
         elif is_capacity_error(obstacle):
-            self._state = "held_back"
-            self._why = ". ".join(filter(None, (obstacle.message, self._backlog_risk)))
+            self._state, self._why = "held_back", obstacle.message
         else:
             self._record_failure(obstacle)
 
+    def _warn_if_stopped(self, blocked_s: float) -> None:
+        """Report a possible loss, unless the obstacle is a brief one, such as an election or a burst of requests."""
+        obstacle = self._committer.obstacle
+        is_burst = isinstance(obstacle, Overloaded) and obstacle.limit == "inbox_commands_max"
+        if self._state == "held_back" and not is_burst:
+            self._warn(_AT_LIMIT)
+        elif blocked_s >= _OUTAGE_S:
+            self._warn(_OUTAGE)
+
     async def _back_off(self, backoff: Backoff) -> None:
         """Wait longer than the last time."""
+        if self._state != "reading":
+            self._keepalive.start()
+        await self._record_warnings()
         await self._release()
         await self._pause(backoff.advance())
 
@@ -254,7 +330,13 @@ class PartitionReader(AssignmentTask):
             self._planner.acknowledged(steps)
             while not await self._release():  # noqa: ASYNC110 - ends when the lease expires
                 await asyncio.sleep(_RELEASE_RETRY_S)
-            await reading.acknowledge(reads)
+            try:
+                await reading.acknowledge(reads)
+            except AcknowledgementNotSent:  # The server will deliver these messages again.
+                with suppress(ThaiyyalError):
+                    restoring = AdvanceLedger(*self._key[:2], self._planner.restore(steps))
+                    await self._consumer_context.call_leader(restoring)
+                raise
         else:
             await reading.acknowledge(reads)
             self._planner.acknowledged(steps)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Annotated, Final
 from zlib import crc32
 
 from msgspec import Struct, field
@@ -15,7 +15,7 @@ from node.coordinator.interface.state import State
 from node.coordinator.interface.tables import RowLimit, RowMover, Rows, Table
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
-from node.json_fields import Timestamp
+from node.json_fields import Doc, Timestamp
 from node.language.packages.descriptions import PackageDescription
 
 TRIGGERS_MAX: Final = 10_000
@@ -29,6 +29,14 @@ RECENT_REJECTIONS_MAX: Final = 10
 PartitionKey = tuple[str, str, str]
 """(tenant, name of the schedule, partition)"""
 _IN_DOUBT: Final = "the cluster has begun again from a copy, and messages since then may start a second time"
+
+
+class PossibleLoss(Struct, array_like=True, frozen=True):
+    """The record that a trigger may have lost messages. It stays until a user clears it."""
+
+    first_at: Annotated[Timestamp, Doc("When the first reason was reported.")]
+    last_at: Annotated[Timestamp, Doc("When a reason was last reported, to within a minute.")]
+    reasons: Annotated[tuple[str, ...], Doc("The most recent reasons, newest first.")]
 
 
 class MessageTrigger(Struct, array_like=True, frozen=True, kw_only=True):
@@ -46,6 +54,7 @@ class MessageTrigger(Struct, array_like=True, frozen=True, kw_only=True):
     is_listed: bool = False  # Whether the initial partitions are known.
     is_in_doubt: bool = False  # Set after a restore. It acts like a pause.
     moved_by: str = ""  # The idempotency key of the last seek.
+    possible_loss: PossibleLoss | None = None  # From feature level 21 on.
 
 
 class RejectedMessage(Struct, array_like=True, frozen=True):

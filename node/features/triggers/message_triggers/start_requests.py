@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -29,7 +30,7 @@ from node.language import codec
 from node.language.messages import WorkflowClassification
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.expressions.templates import compile_template
-from node.language.values import Value
+from node.language.values import Value, to_json
 from node.values.classified_inputs import classes_in, merge_classifications
 
 REJECTED_EVENT_INPUT: Final = "schedule_event"
@@ -150,5 +151,7 @@ def without_inputs(refusal: StartRequest, event: Value) -> StartRequest:
 def _event_only_inputs(event: Value) -> bytes:
     try:
         return codec.encode({REJECTED_EVENT_INPUT: event})
-    except codec.CodecError:  # The event is already at the maximum nesting depth.
-        return codec.encode({})
+    except (
+        codec.CodecError
+    ):  # The event is already at the maximum nesting depth, so it is stored as JSON text.
+        return codec.encode({REJECTED_EVENT_INPUT: json.dumps(to_json(event), ensure_ascii=False)})

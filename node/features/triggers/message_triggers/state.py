@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from node.coordinator.interface.rules import Transition, TriggerStart
 from node.coordinator.interface.state import State
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import PACKAGES_LEVEL
+from node.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
 from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
+from node.features.triggers.message_triggers.losses import record_loss, record_pause
 from node.features.triggers.message_triggers.rows import (
     PARTITIONS,
     PARTITIONS_MAX,
@@ -57,6 +58,7 @@ def put_trigger(t: Transition, key: Key, trigger: MessageTrigger | None, *, forg
             is_listed=existing.is_listed and not forgets,
             is_in_doubt=existing.is_in_doubt,
             moved_by=existing.moved_by,
+            possible_loss=existing.possible_loss,
         )
         for name in partitions.keys_for(key) if trigger.begin != existing.begin else ():
             partitions.for_update((*key, name)).begin = trigger.begin
@@ -75,6 +77,7 @@ def clear_in_doubt(state: State, key: Key) -> None:
     trigger = TRIGGERS.of(state).get(key)
     if trigger is not None and trigger.is_in_doubt:
         TRIGGERS.of(state)[key] = replace(trigger, is_in_doubt=False)
+        record_pause(state, key, state.now)
 
 
 def is_next_step(state: State, key: Key, step: LedgerStep) -> bool:
@@ -190,6 +193,35 @@ class UpdatePartitionsCommand(InternalCommand, frozen=True, tag=353):
         for name in new:
             rows[(*key, name)] = TriggerPartition("earliest" if trigger.is_listed else trigger.begin)
         TRIGGERS.of(t.state)[key] = replace(trigger, is_listed=True)
+
+
+class RecordLossCommand(InternalCommand, frozen=True, tag=630):
+    """Records that a trigger may have lost messages."""
+
+    feature_level: ClassVar[int] = LEVEL_0_24
+    tenant: str
+    name: str
+    reason: str
+
+    def apply(self, t: Transition) -> None:
+        record_loss(t.state, (self.tenant, self.name), self.reason, t.now)
+
+
+class ClearLossCommand(Command, frozen=True, tag=631):
+    """Clears the record that a trigger may have lost messages."""
+
+    feature_level: ClassVar[int] = LEVEL_0_24
+    tenant: str
+    name: str
+
+    def apply(self, t: Transition) -> None:
+        triggers, key = TRIGGERS.of(t.state), (self.tenant, self.name)
+        if key not in triggers:
+            raise Refusal("conflict", f"{self.name!r} has no message trigger, so it cannot lose messages")
+        triggers[key] = replace(triggers[key], possible_loss=None)
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("clearTriggerLoss", self.name)
 
 
 class SeekTriggerCommand(Command, frozen=True, tag=354):

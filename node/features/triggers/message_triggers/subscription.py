@@ -24,6 +24,7 @@ _COMMON_OPTIONS: Final = (
     "batch_within",
     "prefetch",
     "equal_messages",
+    "skip_unstorable",
     "queue",
     "node_labels",
     "version",
@@ -44,7 +45,8 @@ class TriggerSubscription:
     batch: int
     batch_within_s: float
     prefetch: int
-    equal_messages: bool | None  # None: detect it from the messages.
+    equal_messages: bool
+    skip_unstorable: bool
     queue: str
     labels: dict[str, str]
     version: str
@@ -94,8 +96,6 @@ def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscriptio
     prefetch = _count(when, "prefetch", min(max(2 * batch, 256), PREFETCH_MAX))
     if prefetch < batch:
         raise WhenInvalid("when.prefetch", f"must be at least `batch`, {batch}")
-    if type(when.get("equal_messages", False)) is not bool:
-        raise WhenInvalid("when.equal_messages", "must be true, false or omitted")
     return TriggerSubscription(
         type=name,
         fields=fields,
@@ -103,7 +103,8 @@ def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscriptio
         batch=batch,
         batch_within_s=_batch_within_s(when),
         prefetch=prefetch,
-        equal_messages=when.get("equal_messages"),
+        equal_messages=_flag(when, "equal_messages", default=True),
+        skip_unstorable=_flag(when, "skip_unstorable", default=False),
         queue=_text(when, "queue", "default"),
         labels=labels,
         version=_text(when, "version", ""),
@@ -118,6 +119,12 @@ def _text(when: Mapping[str, Any], name: str, default: str) -> str:
     if name in when and not _is_text(when[name]):
         raise WhenInvalid(f"when.{name}", f"must be a string of 1 to {_TEXT_CHARS_MAX} characters")
     return str(when.get(name, default))
+
+
+def _flag(when: Mapping[str, Any], name: str, *, default: bool) -> bool:
+    if name in when and type(when[name]) is not bool:
+        raise WhenInvalid(f"when.{name}", "must be true, false or omitted")
+    return bool(when.get(name, default))
 
 
 def _count(when: Mapping[str, Any], name: str, default: int) -> int:

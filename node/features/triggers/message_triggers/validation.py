@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from node.coordinator.interface.resources import PackageCatalog, connection_in
 from node.coordinator.interface.state import State
 from node.errors import Conflict, Problem, RequestInvalid
-from node.feature_levels import PACKAGES_LEVEL
+from node.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
 from node.features.triggers.definition import definition_of
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.subscription import TriggerSubscription
@@ -26,7 +26,7 @@ PositionPolicy = Literal["", "keep", "forget"]
 
 def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscription) -> MessageTrigger:
     """Validate a subscription and return a new trigger row for it. Raises `RequestInvalid` or `Conflict`."""
-    leader.commands.check_level(PACKAGES_LEVEL)
+    leader.commands.check_level(LEVEL_0_24 if subscription.skip_unstorable else PACKAGES_LEVEL)
     package = _find_package(leader.state.packages.catalog, subscription)
     described, path = package.triggers[subscription.type], f"when.{subscription.type}"
     if problems := validate_against_schema(described.schema, subscription.fields, path):

@@ -16,6 +16,7 @@ from node.features.triggers.message_triggers.rows import (
     PARTITIONS,
     RECENT_REJECTIONS_MAX,
     TRIGGERS,
+    PossibleLoss,
     RejectedMessage,
     paused_of,
 )
@@ -75,9 +76,10 @@ class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
         Doc("The most recently rejected messages, newest first. Empty in list responses."),
     ]
     partitions: Annotated[list[PartitionView], Doc("The trigger's partitions. Empty in list responses.")]
-    warnings: Annotated[
-        tuple[str, ...], Doc("Conditions under which the server has lost messages, or can lose them.")
-    ] = ()
+    warnings: Annotated[tuple[str, ...], Doc("The reasons why the trigger may have lost messages.")] = ()
+    possible_loss: Annotated[
+        PossibleLoss | None, Doc("Set if the trigger may have lost messages, until a user clears it.")
+    ] = None
 
 
 def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> TriggerView | None:
@@ -105,6 +107,8 @@ def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> Trigger
     worst = min(reports.values(), key=lambda each: _WORST_FIRST.index(each.state))
     lags = [each.behind for each in reports.values() if each.behind is not None]
     refused = [each for row in rows.values() for each in row.last_refused] if is_detailed else []
+    unrecorded = [text for each in reports.values() for text in each.warnings]
+    recorded = trigger.possible_loss.reasons if trigger.possible_loss else ()
 
     def partition(name: str) -> PartitionView:
         row, report, node = (
@@ -137,7 +141,6 @@ def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> Trigger
         last_error=registry.failures.get(key),
         last_refused=sorted(refused, key=lambda each: -each.at)[:RECENT_REJECTIONS_MAX],
         partitions=list(map(partition, names)) if is_detailed else [],
-        warnings=tuple(dict.fromkeys(text for each in reports.values() for text in each.warnings))[
-            :WARNINGS_MAX
-        ],
+        warnings=tuple(dict.fromkeys((*unrecorded, *recorded)))[:WARNINGS_MAX],
+        possible_loss=trigger.possible_loss,
     )

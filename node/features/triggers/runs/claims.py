@@ -11,10 +11,11 @@ from node.coordinator.interface.executions import TURN, TriggerOrigin
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.rules import Transition, TriggerStart, unavailable_slots
 from node.coordinator.interface.state import CommandRefused, Gate, State
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.backlog import backlog_of, is_too_large
 from node.features.triggers.definition import UNLIMITED
 from node.features.triggers.message_triggers.ledger import LedgerStep
+from node.features.triggers.message_triggers.losses import queues_everything
 from node.features.triggers.message_triggers.state import apply_ledger_step, is_next_step
 from node.features.triggers.rows import (
     BACKFILLS,
@@ -196,7 +197,8 @@ def _claim_messages(
 ) -> TriggerOrigin | CommandRefused:
     """Implement `TriggerRows.claim` for a message trigger.
 
-    Messages that exceed the capacity stay on the broker, unless the schedule's `on_full` is `reject`.
+    Messages that exceed the capacity stay on the broker, unless the schedule's `on_full` is `reject`. If only the
+    workflow's own limit rejects a start, the run waits for it, because a broker may delete a message that it retains.
     """
     key = start.tenant, starter.name
     if progress.paused is not None or not is_next_step(t.state, key, step):
@@ -210,7 +212,7 @@ def _claim_messages(
     elif starter.on_full == "reject":
         reason = full or _rejection_reason(t, start, starter)
         what = "skipped" if reason else "started"
-    elif reason := full or _queue_full_reason(t, key, starter):
+    elif reason := (full if t.state.level < LEVEL_0_24 else "") or _queue_full_reason(t, key, starter):
         return CommandRefused("overloaded", reason, limit="schedules.waiting_max")
     else:
         what = "started"
@@ -240,7 +242,7 @@ def _queue_full_reason(t: Transition, key: Key, starter: TriggerOrigin) -> str:
     """
     limit, runs = t.state.limits.schedules.waiting_max, t.state.count_runs(NAME, *key)
     is_shared = starter.key != f"{NAME}/{starter.name}"
-    if runs < limit or (is_shared and runs % 64):
+    if runs < limit or (is_shared and runs % 64) or queues_everything(t.state, key):
         return ""
     if count_waiting_runs(t.state, key, None if is_shared else starter.most) < limit:
         return ""

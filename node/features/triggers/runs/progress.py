@@ -11,6 +11,7 @@ from node.coordinator.interface.state import Execution, FeatureRecord
 from node.coordinator.interface.tables import encode
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backlog import add_to_backlog, release_backlog
+from node.features.triggers.message_triggers.losses import record_pause
 from node.features.triggers.message_triggers.rows import TRIGGERS
 from node.features.triggers.rows import (
     NAME,
@@ -45,6 +46,7 @@ def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
     """Stop or restart the processing of messages, deliveries and events."""
     if key in TRIGGERS.of(t.state):
         TRIGGERS.of(t.state).on_change()
+        record_pause(t.state, key, t.now)
     schedule = schedules_of(t.state)[key]
     if not is_paused:
         release_backlog(t, key)

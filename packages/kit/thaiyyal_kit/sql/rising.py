@@ -7,6 +7,7 @@ value, waits until no transaction can still commit a lower one, and only then re
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime
@@ -14,6 +15,7 @@ from typing import Any, Final
 
 from thaiyyal import Event, Progress, StepFailed
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.messages import warning
 from thaiyyal_kit.sql.reading import Order, first_rows
 from thaiyyal_kit.sql.sessions import Pool, Row
 from thaiyyal_kit.sql.statements import read
@@ -84,6 +86,7 @@ class Follower:
             raise invalid("where is one condition without parameters, such as status = 'paid'")
         self._key: list[Any] = []
         self._including = False
+        self._highest: float | None = None  # The table's highest value at the last poll without new rows.
 
     async def events(
         self, position: str | None, begin: str, every_s: float
@@ -100,6 +103,7 @@ class Follower:
                 await self._rising.check_primary()
             top = await self._last([self._rising.key[0]], self._rising.closed)
             if top:
+                self._highest = None
                 if self._rising.waits is not None:
                     low = self._key[0] if self._key and not self._including else None
                     async for wait_s in self._rising.waits(low, top[0]):
@@ -108,7 +112,23 @@ class Follower:
                         await asyncio.sleep(wait_s)
                 async for event in self._up_to(top[0]):
                     yield event
+            elif await self._has_restarted():
+                yield warning(
+                    f"New rows of {self._rising.table} are below the trigger's position, as after a restart of its "
+                    "numbering, and start nothing. To read them, run `thaiyyal-node schedules seek`."
+                )
             await asyncio.sleep(every_s)
+
+    async def _has_restarted(self) -> bool:
+        """Return whether the table's highest value has risen, but not beyond the position.
+
+        Starting over automatically could repeat every execution, because the rows may come from a restored backup.
+        """
+        if not self._rising.is_integer or not self._key or self._including:
+            return False
+        [row] = await self._pool.ask(f"select max({self._column}) as n from {self._table}")
+        before, self._highest = self._highest, -math.inf if row["n"] is None else row["n"]
+        return before is not None and bool(before < self._highest < self._key[0])
 
     async def _up_to(self, top: Any) -> AsyncIterator[Event | Progress]:
         has_more = True

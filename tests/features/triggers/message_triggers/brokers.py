@@ -8,7 +8,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerItem, TriggerReadOptions
+from node.worker.hosts.interfaces import (
+    AcknowledgementNotSent,
+    HostFailed,
+    PackageTrigger,
+    TriggerItem,
+    TriggerReadOptions,
+)
 from thaiyyal import TriggerContext
 
 
@@ -18,6 +24,7 @@ class Message:
     id: str | None
     was_delivered: bool = False
     returns: int = 0
+    problem: str = ""
 
 
 class FakeBrokers:
@@ -32,6 +39,7 @@ class FakeBrokers:
         self.answers_to_lose = 0  # The connection breaks after the broker gets the acknowledgement.
         self.warnings: list[str] = []  # The next consumer reports these.
         self.contexts: list[TriggerContext] = []
+        self.keepalives = 0  # The number of connections that only keep the queue in use.
 
     def append(self, *values: Any, partition: str = "0") -> None:
         self.topic.setdefault(partition, []).extend(values)
@@ -63,6 +71,13 @@ class FakeBrokers:
     @asynccontextmanager
     async def read(self, source: PackageTrigger, wanted: TriggerReadOptions) -> AsyncIterator[Consumer]:
         consumer = Consumer(self, wanted, is_of_topic=source.trigger == "acme.topic")
+        if not wanted.context.prefetch:
+            self.keepalives += 1
+            try:
+                yield consumer
+            finally:
+                self.keepalives -= 1
+            return
         self.readings.append(consumer)
         self.contexts.append(wanted.context)
         try:
@@ -119,7 +134,10 @@ class Consumer:
     def _of_queue(self, room: int) -> list[TriggerItem]:
         some = self._servers.queue[:room]
         del self._servers.queue[:room]
-        reads = [TriggerItem(True, each.value, None, each.id, each.was_delivered, None) for each in some]
+        reads = [
+            TriggerItem(True, each.value, None, each.id, each.was_delivered, None, each.problem)
+            for each in some
+        ]
         for each in some:
             each.was_delivered = True
         self.held += some
@@ -128,8 +146,10 @@ class Consumer:
     async def acknowledge(self, count: int) -> None:
         servers = self._servers
         await asyncio.sleep(0.002)
-        if self.is_broken or servers.acks_to_lose:
-            servers.acks_to_lose -= not self.is_broken
+        if self.is_broken:
+            raise AcknowledgementNotSent("the connection has broken")
+        if servers.acks_to_lose:
+            servers.acks_to_lose -= 1
             raise HostFailed("the connection has broken")
         assert count <= len(self.held)
         servers.acknowledged += filter(None, self.held[:count])

@@ -333,7 +333,7 @@ async def test_runs_that_wait_outlast_their_schedule_since_their_messages_are_ac
 async def test_a_redelivery_is_still_known_after_it_has_waited_for_its_batch(tmp_path, monkeypatch):
     monkeypatch.setattr(reader, "SWEEP_S", 10.0)
     async with world(tmp_path) as w:
-        await w.put("queue", {"batch": 5, "batch_within": "40s"})
+        await w.put("queue", {"batch": 5, "batch_within": "40s", "equal_messages": False})
         w.servers.acks_to_lose = 1
         w.servers.publish("a")
         assert (await w.started(90.0), len(w.servers.acknowledged)) == ([["a"]], 1)
@@ -342,14 +342,10 @@ async def test_a_redelivery_is_still_known_after_it_has_waited_for_its_batch(tmp
 @pytest.mark.parametrize(
     ("when", "before", "lost", "starts"),
     [
-        ({}, "xy", "acks_to_lose", 2),
-        # The consumer cannot distinguish this from one message whose acknowledgement was lost.
-        (
-            {},
-            "xy",
-            "answers_to_lose",
-            1,
-        ),
+        # The consumer cannot distinguish a lost acknowledgement from a lost response to it.
+        ({}, "xy", "acks_to_lose", 3),
+        ({}, "xy", "answers_to_lose", 2),
+        ({}, "", "answers_to_lose", 2),
         ({}, "xx", "answers_to_lose", 2),
         ({}, "xx", "acks_to_lose", 3),
         ({"equal_messages": True}, "", "answers_to_lose", 2),

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from cli.doctor.trigger_checks import findings
+from node.coordinator.interface.state import Gate
 from node.features.triggers.message_triggers import flow_control
 from node.language.messages import Concurrency
 from tests.features.triggers import rig
@@ -79,20 +79,42 @@ async def test_redeliveries_are_not_fetched_early_and_prefetching_resumes_after_
         assert [each.prefetch for each in w.servers.contexts] == [1, 1, 256]
 
 
-@pytest.mark.parametrize(("key", "expected"), [(None, {"b": 1, "c": 0}), ("'k'", {"b": 3, "c": 1})])
+@pytest.mark.parametrize("key", [None, "'k'"])
 @virtual
-async def test_a_workflow_that_rejects_starts_limits_fetching(tmp_path, monkeypatch, key, expected):
+async def test_runs_wait_for_a_workflow_that_rejects_starts(tmp_path, monkeypatch, key):
     monkeypatch.setattr(rig, "WORK", replace(rig.WORK, concurrency=Concurrency(1, key, "reject")))
     async with world(tmp_path, behave=stay_running) as w:
-        await w.put("queue")
+        await w.put("queue", concurrency={"max": 10})
         w.servers.publish("a")
         assert await w.started() == ["a"]
         w.servers.publish(*"bc")
-        await asyncio.sleep(1.0)
-        for _ in range(3):
-            await w.pause_and_resume()
-            await asyncio.sleep(2.0)
-        assert (returns(w), (await w.trigger()).state) == (expected, "held_back")
+        assert (await w.started(), returns(w)) == (list("abc"), {})
+        assert [x.gate for x in w.executions()] == [Gate.OPEN, Gate.SLOT, Gate.SLOT]
+
+
+@virtual
+async def test_the_queue_is_kept_in_use_while_the_trigger_is_blocked(tmp_path):
+    async with world(tmp_path, behave=stay_running) as w:
+        limit_waiting(w, 1)
+        await w.put("queue")
+        w.servers.publish(*"abcd")
+        assert (await w.started(), w.servers.keepalives) == (list("ab"), 1)
+        w.restart("v1")
+        assert (await w.started(), w.servers.readings, w.servers.keepalives) == (list("ab"), [], 1)
+        limit_waiting(w, 1000)
+        assert (await w.started(40.0), w.servers.keepalives) == (list("abcd"), 0)
+
+
+@virtual
+async def test_a_message_that_the_broker_took_back_starts_once(tmp_path):
+    async with world(tmp_path, behave=stay_running) as w:
+        limit_waiting(w, 1)
+        await w.put("queue")
+        w.servers.publish(*"abcd")
+        assert await w.started() == list("ab")
+        w.servers.kill()
+        limit_waiting(w, 1000)
+        assert await w.started(5.0) == list("abcd")
 
 
 @virtual
@@ -107,16 +129,11 @@ async def test_nothing_is_fetched_for_a_workflow_that_cannot_start(tmp_path):
 
 
 @virtual
-async def test_other_triggers_stay_connected_and_show_their_warnings(tmp_path, monkeypatch):
+async def test_other_triggers_stay_connected(tmp_path, monkeypatch):
     monkeypatch.setattr(flow_control, "DELIVERY_LIMITED", set())
     async with world(tmp_path, behave=stay_running, executions_live_max=1) as w:
-        w.servers.warnings = ["old", "new", "old"]
         await w.put("queue")
         w.servers.publish(*"abc")
         assert (await w.started(12.0), held(w)) == (["a"], ["b", "c"])
-        trigger = await w.trigger()
-        assert trigger.warnings == ("new", "old")
-        assert len(findings({"s": trigger})) == 2
         await w.pause_and_resume()
         assert [each.has_read for each in w.servers.contexts] == [False, True]
-        assert (await w.trigger()).warnings == ()

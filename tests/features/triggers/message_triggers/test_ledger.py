@@ -17,7 +17,7 @@ def message(value, *, id=None, problem=""):
 
 def opened(row, *, batch=1):
     row.open(0)
-    return LedgerPlanner("", row.copy(), has_positions=False, batch=batch, salt="s")
+    return LedgerPlanner("", row.copy(), has_positions=False, batch=batch, salt="s", equals=False)
 
 
 def started(row, ids):

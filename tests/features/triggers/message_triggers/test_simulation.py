@@ -85,6 +85,7 @@ async def test_each_message_is_signalled_once_or_rejected(tmp_path, monkeypatch,
 async def test_each_message_starts_one_execution(tmp_path, caplog, kind, seed):
     async with world(tmp_path, seed=seed, voters=3) as w:
         when = {"begin": "earliest", "prefetch": 8, "batch": 1 + seed % 3, "batch_within": "50ms"}
+        when["equal_messages"] = kind != "contents"
         inputs = {"all": "{{ schedule.event }}", "first": "{{ schedule.event[0].good }}"}
         w.servers.topic["1"] = []
         await w.put("topic" if kind == "positions" else "queue", when, inputs=inputs, concurrency={"max": 50})
@@ -122,7 +123,7 @@ async def test_each_message_starts_one_execution(tmp_path, caplog, kind, seed):
 @virtual
 async def test_no_more_equal_messages_are_acknowledged_than_were_started(tmp_path, seed):
     async with world(tmp_path, seed=seed, voters=3) as w:
-        await w.put("queue", {"prefetch": 4, "equal_messages": True}, concurrency={"max": 50})
+        await w.put("queue", {"prefetch": 4}, concurrency={"max": 50})
         w.trouble = 0.2
         # Each round has its own content, so a duplicate cannot hide a loss in another round.
         for turn in range(25):

@@ -69,7 +69,8 @@ const STATE_FILTERS: [string, string, (row: Row) => boolean][] = [
     "failed",
     "failed",
     ({ failures, trigger }) =>
-      failures > 0 || (!!trigger && TRIGGER_STATUS_CLASSES[trigger.state] === "failed"),
+      failures > 0 ||
+      (!!trigger && (TRIGGER_STATUS_CLASSES[trigger.state] === "failed" || !!trigger.warnings?.length)),
   ],
   ["missed", "missed", isMissed],
 ]
@@ -81,6 +82,7 @@ function stateOf(row: Row): [look: string, text: string, more?: string] | undefi
   if (paused) return ["paused", "paused", paused.reason]
   if (trigger && trigger.state !== "reading")
     return [TRIGGER_STATUS_CLASSES[trigger.state], TRIGGER_STATUS_LABELS[trigger.state], trigger.why]
+  if (trigger?.warnings?.length) return ["failed", "may have lost messages", trigger.warnings[0]]
   if (at_risk) return ["waiting", "at risk", at_risk]
   if (failures > 1) return ["failed", `${failures} failures`]
   if (trigger)

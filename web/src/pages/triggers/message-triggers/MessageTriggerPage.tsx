@@ -81,11 +81,7 @@ export function MessageTriggerPage({ schedule, trigger, reload }: MessageTrigger
       {why && ["failing", "no_node", "held_back"].includes(state) && (
         <p className={state === "held_back" ? "note wait" : "note bad"}>{renderInlineCode(why)}</p>
       )}
-      {trigger.warnings?.map((text) => (
-        <p key={text} className="note wait">
-          {renderInlineCode(text)}
-        </p>
-      ))}
+      <PossibleLoss schedule={schedule} trigger={trigger} reload={reload} now={now} />
       <ScheduleSummary schedule={schedule} now={now}>
         <Fact name="Status">
           <StateBadge state={state} />
@@ -133,6 +129,31 @@ export function MessageTriggerPage({ schedule, trigger, reload }: MessageTrigger
         </Dialog>
       )}
     </div>
+  )
+}
+
+function PossibleLoss({ schedule, trigger, reload, now }: MessageTriggerPageProps & { now: number }) {
+  const { warnings, possible_loss: loss } = trigger
+  if (!warnings?.length) return null
+  const clear = async () => {
+    await post(apiPath("schedules", schedule.name, "clear-loss"))
+    reload()
+  }
+  return (
+    <section className="note bad" aria-label="Possible message loss">
+      <p>
+        <strong>This trigger may have lost messages.</strong>{" "}
+        {loss && `First reported ${ago(loss.first_at, now)}, and last ${ago(loss.last_at, now)}.`}
+      </p>
+      {warnings.map((text) => (
+        <p key={text}>{renderInlineCode(text)}</p>
+      ))}
+      {loss && (
+        <IfPermitted may="executions:operate">
+          <button onClick={() => void runWithToast("", clear)}>Clear</button>
+        </IfPermitted>
+      )}
+    </section>
   )
 }
 

@@ -20,6 +20,7 @@ const ADVANCED_FIELDS = [
   "batch_within",
   "prefetch",
   "equal_messages",
+  "skip_unstorable",
   "queue",
   "node_labels",
   "version",
@@ -141,12 +142,20 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
               label="Messages without IDs can be identical"
               {...text("equal_messages", (chosen) => chosen === "true")}
               options={[
-                ["", "Detect automatically"],
-                ["true", "Yes: after an interruption, some may start twice"],
+                ["", "Default (yes)"],
+                ["true", "Yes: after a crash, some may start twice"],
                 ["false", "No: after an interruption, an identical one may be lost"],
               ]}
             />
           )}
+          <SelectField
+            label="If a message cannot be stored"
+            {...text("skip_unstorable", (chosen) => chosen === "true")}
+            options={[
+              ["", "Stop at the message"],
+              ["true", "Discard the message"],
+            ]}
+          />
           <JsonField
             label="Node labels"
             value={when.node_labels}

@@ -27,7 +27,9 @@ export interface Trigger extends ConsumerStatus {
   refused: number
   repeated: number
   last_error: { at: string; message: string; node: string } | null
+  /** The reasons why the trigger may have lost messages. */
   warnings?: string[]
+  possible_loss?: { first_at: string; last_at: string } | null
   last_refused: { execution_id: string; at: string; reason: string }[]
   partitions: Partition[]
 }
