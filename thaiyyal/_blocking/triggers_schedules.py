@@ -138,15 +138,23 @@ class SyncSchedules(BlockingCalls):
         return self._wait(self._calls.rotate_url(name))
 
     def run(
-        self, name: str, *, time: TimeInput | None = None, delivery: str | None = None, key: str | None = None
+        self,
+        name: str,
+        *,
+        time: TimeInput | None = None,
+        delivery: str | None = None,
+        key: str | None = None,
+        repeat_writes: bool = False,
     ) -> Execution:
         """Start a run now, without waiting for it. Use `client.wait(run.id)` to wait.
 
         `time` selects a past scheduled time. Without it, the run covers the interval since the last one. `delivery`
         reuses a webhook delivery, or the message of the refused execution with that id. As in `client.start`, each
-        `key` starts only one run.
+        `key` starts only one run. A delivery whose execution may have sent a write needs `repeat_writes`.
         """
-        return self._wait(self._calls.run(name, time=time, delivery=delivery, key=key))
+        return self._wait(
+            self._calls.run(name, time=time, delivery=delivery, key=key, repeat_writes=repeat_writes)
+        )
 
     def backfill(
         self,

@@ -43,9 +43,12 @@ class SyncWebhooks(BlockingCalls):
         """Return a recent delivery with its request and response."""
         return self._wait(self._calls.delivery(name, delivery_id))
 
-    def resend(self, name: str, delivery_id: str, *, key: str | None = None) -> Execution:
-        """Start a new execution with the request of a recent delivery. It repeats all writes.
+    def resend(
+        self, name: str, delivery_id: str, *, key: str | None = None, repeat_writes: bool = False
+    ) -> Execution:
+        """Start a new execution with the request of a recent delivery.
 
-        As in `client.start`, each `key` starts only one execution.
+        If that could repeat a write, the call fails with `consent_required` unless you pass `repeat_writes`. As in
+        `client.start`, each `key` starts only one execution.
         """
-        return self._wait(self._calls.resend(name, delivery_id, key=key))
+        return self._wait(self._calls.resend(name, delivery_id, key=key, repeat_writes=repeat_writes))

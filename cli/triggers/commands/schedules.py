@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 
 import click
@@ -20,6 +21,7 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options, run_options
+from cli.common.consent import with_consent
 from cli.common.files import read_object
 from cli.common.options import (
     InputPairs,
@@ -29,6 +31,7 @@ from cli.common.options import (
     json_option,
     node_option,
     parse_pairs,
+    yes_option,
 )
 from cli.common.time_options import last_moment_before, period_option, to_absolute
 from cli.executions.progress import finish, follow
@@ -505,6 +508,7 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
     help="An idempotency key. Repeating the command with the same key starts no second run.",
 )
 @click.option("--no-wait", is_flag=True, help="Print the execution id and exit without waiting.")
+@yes_option
 @run_options
 @node_option
 @json_option
@@ -514,6 +518,7 @@ def run_command(
     delivery: str | None,
     key: str | None,
     no_wait: bool,
+    yes: bool,
     addresses: list[str],
     as_json: bool,
 ) -> None:
@@ -528,11 +533,15 @@ def run_command(
     """
     count = StepCount()
 
-    async def request(client: Client) -> Execution:
-        execution = await client.schedules.run(name, time=time, delivery=delivery, key=key)
+    async def request(is_confirmed: bool, client: Client) -> Execution:
+        execution = await client.schedules.run(
+            name, time=time, delivery=delivery, key=key, repeat_writes=is_confirmed
+        )
         return execution if no_wait else await follow(client, execution, count, as_json=as_json, lines=False)
 
-    execution = call_with_advice(addresses, request)
+    execution = with_consent(
+        lambda is_confirmed: call_with_advice(addresses, partial(request, is_confirmed)), yes
+    )
     if not no_wait:
         finish(execution, count, as_json=as_json)
     elif as_json:

@@ -20,7 +20,7 @@ from node.api.openapi.schema import (
     UPDATE_PROBLEMS,
     VALIDATED_UPDATE_PROBLEMS,
 )
-from node.api.requests.bodies import ReasonText, ShortText, reader_of
+from node.api.requests.bodies import ReasonText, RepeatWrites, ShortText, reader_of
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
@@ -148,6 +148,7 @@ class RunBody(Struct, frozen=True, forbid_unknown_fields=True):
     time: Annotated[str, Meta(max_length=40)] | None = None
     delivery: Annotated[str, Meta(max_length=40)] | None = None
     key: ShortText | None = None
+    repeat_writes: RepeatWrites = False
 
 
 class BackfillBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"from_": "from"}):
@@ -379,7 +380,9 @@ async def _pause(call: Call, reason: str, *, pause: bool) -> ScheduleResponse:
 async def run_schedule(call: Call, body: RunBody) -> AnyReply:
     """Start a run for the current time, or for a past scheduled time that was missed, was skipped or failed."""
     time = None if body.time is None else _parse_local_time(body.time, await _schedule_zone(call), "time")
-    return await start_manual_run(call, body.key, body.delivery, time, body.time or "")
+    return await start_manual_run(
+        call, body.key, body.delivery, time, body.time or "", repeat_writes=body.repeat_writes
+    )
 
 
 # ---- backfills ---------------------------------------------------------------------------------------------------

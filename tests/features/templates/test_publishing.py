@@ -116,7 +116,7 @@ def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
     publish = f"templates publish stock --to {flows} --sign {desk.key.path}"
     first = f"{publish} --licence MIT --rename get_url=shop --execution {whole.id}"
     assert desk.says(f"{first} --yes", 1) == transcribed("get:error")
-    shown = desk.says(f"{first} --execution gap={gap.id}", 1)
+    shown = desk.says(f"{first} --execution gap={gap.id}", 2)
     assert 'results.go = "bo"' in shown
     assert "--yes" in shown
     assert not flows.exists()
@@ -152,7 +152,7 @@ def test_a_workflow_is_published_signed_added_and_used_by_another_tenant(
     write(flows, {"stock/README.md": b"# Mine\n", "stock/template.json": json.dumps(about).encode()})
     before = contents(flows)
     desk.change("stock", "told", copy="ann@acme-works.de")
-    desk.says(publish)
+    desk.says(f"{publish} --yes")
     changed = {str(path.relative_to(flows)) for path, text in contents(flows).items() if before[path] != text}
     assert changed == {"catalogue.json", "catalogue.json.sig", "stock/template.json", "stock/workflow.json"}
     about["parameters"]["told_to"]["at"] = ["told.values.to", "told.values.copy"]
@@ -305,8 +305,9 @@ def test_another_workflow_of_the_same_name_replaces_a_template_only_by_name(
     assert desk.says(publish, 1) == transcribed("flow")
     output = desk.says(f"{publish} --name flow --dry-run")
     assert output == transcribed(tmp_path, "/flows/flow/workflow.json")
+    assert "--yes" in desk.says(f"{publish} --name flow", 2)
     assert contents(tmp_path / "flows") == before
-    desk.says(f"{publish} --name flow")
+    desk.says(f"{publish} --name flow --yes")
     assert read(tmp_path / "flows/flow/workflow.json")["nodes"][0]["id"] == "second"
 
 

@@ -124,7 +124,7 @@ def move_there_and_back_while_orders_are_in_flight(shop):
 
     shop.order("small-0", 10)  # The sender repeats a delivery from before the moves.
     shop.operator.decisions.answer(f"{unapproved}/manager", "approved")
-    shop.operator.dead_letters.redrive(letter.id)
+    shop.operator.dead_letters.redrive(letter.id, resend_unknown=True)
     shop.wait_for(*shop.executions)
     assert [each.body["order"] for each in shop.payments.attempts].count("paying") == 1
 
@@ -219,7 +219,10 @@ def correct_orders_by_hand(shop):
     [letter] = eventually(lambda: operator.dead_letters.list(workflow="charge")[0])
     assert (letter.in_doubt, letter.error["code"]) == (True, "http_status")
     assert "504" in letter.error["message"]
-    operator.dead_letters.redrive(letter.id)
+    with pytest.raises(ApiError) as refused:
+        operator.dead_letters.redrive(letter.id)
+    assert refused.value.code == "consent_required"
+    operator.dead_letters.redrive(letter.id, resend_unknown=True)
 
     breakpoint = operator.breakpoints.add("order", "charge", when="inputs.order == 'raised'")
     id = shop.order("raised", 50)
