@@ -8,6 +8,7 @@ from typing import Final
 
 from cli.doctor.findings import HealthFinding
 from cli.ui.output import abbreviate_list
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
 from thaiyyal.client import ApiError, Client
 
@@ -17,13 +18,10 @@ _UNHEALTHY_STATES: Final = {"failing": "is failing", "no_node": "has no node", "
 async def gather(client: Client) -> dict[str, MessageTriggerStatus]:
     """Return the triggers by schedule name, or none if the caller may not list them."""
     found: dict[str, MessageTriggerStatus] = {}
-    cursor = None
     with suppress(ApiError):
-        while True:
-            schedules, cursor = await client.schedules.list(limit=500, cursor=cursor)
-            found |= {each.name: each.trigger for each in schedules if each.trigger is not None}
-            if cursor is None:
-                break
+        async for each in iterate_pages(client.schedules.list):
+            if each.trigger is not None:
+                found[each.name] = each.trigger
     return found
 
 

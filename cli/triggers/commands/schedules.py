@@ -58,9 +58,10 @@ from cli.triggers.schedule_output import (
     scheduled_time_rows,
     starts_text,
 )
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import StepCount, age_text, note, print_json, print_table, report_result
+from cli.ui.paging import note_next_page
 from node.language.loading.source import WorkflowSource
+from thaiyyal._transport.paging import Listing
 from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLogEntry
 from thaiyyal.api.workflows.names import format_pinned_name
 from thaiyyal.client import ApiError, Client, Execution
@@ -260,6 +261,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
     found, more = call_with_advice(
         addresses, lambda client: client.schedules.list(limit=limit, cursor=cursor)
     )
+    note_next_page(more)
     if as_json:
         print_json({"items": [each.raw for each in found], "cursor": more})
         return
@@ -283,8 +285,6 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         ],
         drops=("WORKFLOW",),
     )
-    if more:
-        note(f"more: {repeat_command_with('--cursor', more)}")
 
 
 def _next(schedule: Schedule, now: datetime) -> str:
@@ -330,6 +330,8 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
         note(line)
     for id in schedule.running:
         note(f"running: {id}")
+    if (others := schedule.running_total - len(schedule.running)) > 0:
+        note(f"running: {others:,} more")
     if last := last_text(schedule):
         note(f"last: {last}")
     if text := next_text(schedule.next):
@@ -359,10 +361,10 @@ def next_command(
       thaiyyal-node schedules next nightly --limit 10
     """
 
-    async def request(client: Client) -> tuple[Schedule, tuple[ScheduledTime, ...]]:
+    async def request(client: Client) -> tuple[Schedule, Listing[ScheduledTime]]:
         found = await client.schedules.get(name)
         if found.trigger is not None:
-            return found, ()
+            return found, Listing(())
         last = until and last_moment_before(until, found.zone)
         return found, await client.schedules.next(name, start=start, until=last, limit=limit)
 
@@ -374,8 +376,11 @@ def next_command(
         )
         print_dry_run(found, as_json=as_json)
         return
+    if scheduled_times.truncated:
+        after = datetime.fromisoformat(scheduled_times[-1].time) + timedelta(seconds=1)
+        note_next_page(after.isoformat(), "--since")
     if as_json:
-        print_json({"items": list(map(_object, scheduled_times))})
+        print_json({"items": list(map(_object, scheduled_times)), "truncated": scheduled_times.truncated})
         return
     note(_sentence(schedule))
     if schedule.paused is not None:
@@ -386,9 +391,6 @@ def next_command(
         _print_scheduled_times(scheduled_times)
     elif schedule.next:
         note(f"no runs in that period; {next_text(schedule.next)}")
-    if until is not None and len(scheduled_times) == (limit or 500):
-        after = datetime.fromisoformat(scheduled_times[-1].time) + timedelta(seconds=1)
-        note(f"there may be more: {repeat_command_with('--since', after.isoformat())}")
 
 
 @command.command("log")
@@ -417,6 +419,7 @@ def log_command(name: str, limit: int, cursor: str | None, addresses: list[str],
         return await client.schedules.get(name), await client.schedules.log(name, limit=limit, cursor=cursor)
 
     schedule, (decisions, more) = call_with_advice(addresses, request)
+    note_next_page(more)
     if as_json:
         print_json({"items": list(map(_object, decisions)), "cursor": more})
         return
@@ -427,8 +430,6 @@ def log_command(name: str, limit: int, cursor: str | None, addresses: list[str],
             note(text)
     elif schedule.next:
         note(f"no run has been due yet; {next_text(schedule.next)}")
-    if more:
-        note(f"more: {repeat_command_with('--cursor', more)}")
 
 
 def _object(item: ScheduledTime | ScheduleLogEntry) -> Mapping[str, Any]:

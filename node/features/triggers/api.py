@@ -76,7 +76,6 @@ from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.responses import (
     BackfillResponse,
     LogEntryResponse,
-    ScheduledTimeResponse,
     ScheduledTimes,
     ScheduleResponse,
     describe_when,
@@ -292,11 +291,9 @@ async def get_scheduled_times(
     if first is not None:
         since = _parse_local_time(first, zone, "from") - 1.0  # Makes `from` inclusive.
     found = await call.call_leader(
-        ListScheduledTimes(call.caller.tenant, view.name, last, limit, since=since)
+        ListScheduledTimes(call.caller.tenant, view.name, last, limit + 1, since=since)
     )
-    return ScheduledTimes(
-        describe_when(view.definition), [ScheduledTimeResponse.of(each, zone) for each in found]
-    )
+    return ScheduledTimes.of(describe_when(view.definition), found, zone, limit)
 
 
 @Route(
@@ -311,8 +308,10 @@ async def preview(call: Call, body: PreviewBody) -> ScheduledTimes:
     reader_of(ScheduleBody).decode(definition_json)  # Raises the same errors as PUT.
     text = with_interval_start(definition_json, clocks.wall())
     zone = read_definition(text).zone
-    found = await call.call_leader(ListScheduledTimes(call.caller.tenant, "preview", None, body.count, text))
-    return ScheduledTimes(describe_when(text), [ScheduledTimeResponse.of(each, zone) for each in found])
+    found = await call.call_leader(
+        ListScheduledTimes(call.caller.tenant, "preview", None, body.count + 1, text)
+    )
+    return ScheduledTimes.of(describe_when(text), found, zone, body.count)
 
 
 @Route(

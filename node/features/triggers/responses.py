@@ -60,6 +60,14 @@ class ScheduledTimes(Struct, frozen=True):
 
     in_words: Annotated[str, Doc("A human-readable description of when the schedule runs.")]
     items: list[ScheduledTimeResponse]
+    truncated: Annotated[bool, Doc("Whether more scheduled times follow, before `until` if it is given.")]
+
+    @classmethod
+    def of(cls, in_words: str, times: list[ScheduledTimeView], zone: str, limit: int) -> ScheduledTimes:
+        """Return the first `limit` of the times."""
+        return cls(
+            in_words, [ScheduledTimeResponse.of(each, zone) for each in times[:limit]], len(times) > limit
+        )
 
 
 class LoggedRun(Struct, frozen=True):
@@ -131,7 +139,8 @@ class ScheduleResponse(Struct, frozen=True):
     last_run: LogEntryResponse | None
     last_without_run: LogEntryResponse | None
     failures: Annotated[Count, Doc("The number of runs that have failed since the last completed one.")]
-    running: list[str]
+    running: Annotated[list[str], Doc("The ten oldest running executions.")]
+    running_total: Annotated[Count, Doc("The number of running executions.")]
     waiting: Annotated[Count, Doc("The number of runs that are queued or waiting for other schedules.")]
     backlog: Annotated[
         Count,

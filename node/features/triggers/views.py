@@ -73,6 +73,7 @@ class ScheduleView(Struct, frozen=True, array_like=True):
     hook: Value | None = None  # The URL token. It is enough to start a run, so only editors get it.
     trigger: TriggerView | None = None
     backlog: int = 0  # The number of waiting runs that a pause has delayed.
+    running_total: int = 0  # The number of started runs. `running` has only the first ten.
 
 
 def _decode_definition(text: bytes) -> Any:
@@ -122,6 +123,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
     except ValueError:  # The definition needs a newer release or newer time zone data.
         upcoming = []
     runs = list(islice(leader.state.runs_of(NAME, *key), _RUNS_CHECKED_MAX))
+    waiting = len(leader.state.waiting_runs_of(NAME, *key))
     return ScheduleView(
         key[1],
         schedule.definition,
@@ -135,7 +137,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
         progress.open,
         progress.failures,
         [x.id for x in runs if x.gate == Gate.OPEN][:10],
-        len(leader.state.waiting_runs_of(NAME, *key)),
+        waiting,
         _deadline_warning(progress, runs, leader.consensus_wall_time())
         or _eta_warning(leader, runs, upcoming),
         (schedule.hook or None)
@@ -144,6 +146,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: boo
         else None,
         trigger_view(leader, key, is_detailed=is_detailed),
         sum(x.gate != Gate.OPEN for x in backlog_of(leader.state, key)),
+        leader.state.count_runs(NAME, *key) - waiting,
     )
 
 
@@ -199,5 +202,5 @@ def visible_schedules(leader: Coordinator, tenant: str, names: list[str]) -> lis
 
 
 def calendar_view(name: str, row: CalendarRow, users: list[str]) -> CalendarView:
-    """Return the view of a calendar, with at most 100 of its schedules."""
-    return CalendarView(name, row.definition, row.revision, row.changed_at, row.changed_by, users[:100])
+    """Return the view of a calendar, with the schedules that use it."""
+    return CalendarView(name, row.definition, row.revision, row.changed_at, row.changed_by, users)

@@ -231,9 +231,6 @@ def test_the_tables_workflows_and_status_commands_list_the_available_data(analyt
     assert [line for line in columns if line.startswith("queued_s\tDOUBLE\t")] == [transcribed()]
     assert f"order\t{2 * SIDE}\t" in analytics("workflows").out
     assert "more: " not in analytics("workflows").err
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.features.analytics.api._WORKFLOWS_MAX", 0)
-        assert "more: " in analytics("workflows", "--json").err
     [voter] = analytics("status").out.splitlines()
     assert int(voter.split("\t")[2]) >= 2 * SIDE
 

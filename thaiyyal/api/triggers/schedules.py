@@ -196,7 +196,7 @@ class ScheduleCalls:
         until: TimeInput | None = None,
         limit: int | None = None,
     ) -> Listing[ScheduledTime]:
-        """List the next ten scheduled times, or up to 500 with `until`. The result's `truncated` is true if more follow.
+        """List the next ten scheduled times, or up to 500 with `until`. `truncated` is true if more follow.
 
         A date as `until` includes that whole day. `start` may be in the past, but the current definition is always
         used.

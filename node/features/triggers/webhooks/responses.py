@@ -47,6 +47,7 @@ class WebhookResponse(Struct, frozen=True):
     last_run: LogEntryResponse | None
     failures: Annotated[Count, Doc("The number of executions that have failed since the last completed one.")]
     running: Annotated[list[str], Doc("The ten oldest running executions.")]
+    running_total: Annotated[Count, Doc("The number of running executions.")]
     waiting: Annotated[Count, Doc("The number of queued executions.")]
     backlog: Annotated[Count, Doc("The number of queued executions that a pause has delayed.")]
 
