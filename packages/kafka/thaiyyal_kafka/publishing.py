@@ -9,6 +9,7 @@ from confluent_kafka import KafkaError, KafkaException
 from thaiyyal import ConnectionFailed, StepContext, StepFailed, step_type
 from thaiyyal_kafka.connection import Kafka, refusal
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import before_write, no_effect
 from thaiyyal_kit.messages import Format, headers_of, unconfirmed, write_body
 
 _ADVICE: Final = {
@@ -61,7 +62,8 @@ async def publish(
         "headers": [(name, _written(each, "headers")) for name, each in headers_of(ctx, headers).items()],
     }
     try:
-        count = (await connection.topic(topic)).partitions
+        with before_write():
+            count = (await connection.topic(topic)).partitions
     except StepFailed as error:
         raise _not_sent(error) if error.code in ("not_found", "permission_denied") else error from None
     if partition is not None:
@@ -71,11 +73,13 @@ async def publish(
     try:
         failure, message = await connection.sender().send(topic, **parts)
     except BufferError:
-        raise ConnectionFailed("too many messages wait for Kafka: try again later") from None
+        raise no_effect(ConnectionFailed("too many messages wait for Kafka: try again later")) from None
     except KafkaException as raised:
         if refused := _refused(raised.args[0]):
             raise _not_sent(refused) from None
-        raise ConnectionFailed(f"Kafka does not accept the message: {raised.args[0].str()}") from None
+        raise no_effect(
+            ConnectionFailed(f"Kafka does not accept the message: {raised.args[0].str()}")
+        ) from None
     if failure is not None and _refused(failure):
         # The broker refuses a whole batch, so the cause may be the message of another step, or the batch's size.
         try:
@@ -94,8 +98,8 @@ def _written(value: Any, field: str) -> bytes | None:
 
 def _not_sent(error: StepFailed) -> StepFailed:
     """Mark a refusal as definite. The node treats a refusal without this sentence as an in-doubt write."""
-    return StepFailed(
-        f"{error.message}. The message was not sent.", code=error.code, retryable=error.retryable
+    return no_effect(
+        StepFailed(f"{error.message}. The message was not sent.", code=error.code, retryable=error.retryable)
     )
 
 

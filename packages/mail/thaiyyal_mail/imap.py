@@ -17,6 +17,7 @@ from imapclient import IMAPClient
 
 from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
 from thaiyyal_kit.bounds import invalid, size_of
+from thaiyyal_kit.effects import before_write
 from thaiyyal_kit.files import file_bytes_max
 from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
@@ -97,7 +98,8 @@ class Imap(Connection):
         """Yield a new, logged-in session. Raises ConnectionFailed."""
         session = Session(self, await dial(self, self.host, self.port, self.timeout_s))
         try:
-            await session.run(session.sign_in)
+            with before_write():
+                await session.run(session.sign_in)
             yield session
         finally:
             session.close()

@@ -16,6 +16,7 @@ import aiosmtplib
 
 from thaiyyal import Connection, ConnectionFailed, Secret, StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.effects import before_write, no_effect
 from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached, writing
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
 from thaiyyal_mail.composing import compose, filled, further_headers, header, mailbox, mailboxes
@@ -80,7 +81,8 @@ class Smtp(Connection):
                 timeout=self.timeout_s,
             )
             try:
-                await self._greet(client)
+                with before_write():
+                    await self._greet(client)
                 yield client
                 with suppress(*_BROKEN):
                     await client.quit(timeout=1)
@@ -189,13 +191,14 @@ async def send(
     }
     mail = await asyncio.to_thread(compose, head, text, filled(html, parameters), attachments or ())
     async with connection.session() as client:
-        refused = await _address(client, author.address, recipients, len(mail), partial=partial)
+        with before_write():
+            refused = await _address(client, author.address, recipients, len(mail), partial=partial)
         with writing("the sending"):
             try:
                 answer = await client.data(mail)
             except _BROKEN as error:
                 if isinstance(error, aiosmtplib.SMTPDataError) and error.code >= 400:
-                    raise _refusal("the mail", error) from None
+                    raise no_effect(_refusal("the mail", error)) from None
                 raise Unanswered(
                     f"{connection.host} has not confirmed the mail ({reason_of(error)})"
                 ) from error

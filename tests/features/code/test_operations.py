@@ -159,7 +159,7 @@ def test_a_failed_function_says_what_a_retry_would_do(client):
     ]
     assert {client.wait(id).status for id in ids} == {"failed"}
     retried, refused, futile = map(client.why, ids)
-    assert [write["retry_key"] for write in retried["writes"]] == [f"{ids[0]}:write:0:g1"]
+    assert [write["retry_key"] for write in retried["writes"]] == [f"{ids[0]}:write:0"]
     assert not refused["writes"]
     assert location('"cleanup"') in refused["to_change"]
     assert [each["code"] for each in futile["reasons"]] == ["fails_again"]

@@ -153,6 +153,22 @@ def test_a_failure_runs_the_compensations(workflows):
     ]  # fmt: skip
 
 
+@pytest.mark.parametrize("no_effect", [False, True])
+def test_a_failure_in_an_exception_handler_blocks_compensations_unless_it_had_no_effect(workflows, no_effect):
+    def ship():
+        try:
+            raise TimeoutError
+        except TimeoutError:
+            raise StepFailed("failed", retryable=False, no_effect=no_effect) from None
+
+    for name, mock in (("charge", 1), ("refund", 2), ("ship", ship)):
+        workflows.mock(name, mock)
+    steps = step("a", "charge", {"undo": "undo"}), step("b", "ship")
+    with pytest.raises(ExecutionFailed if no_effect else pytest.fail.Exception):
+        workflows.run(chain(*steps, handlers=[step("undo", "refund")]))
+    assert ("refund" in [each.name for each in workflows.calls()]) == no_effect
+
+
 def test_a_cancellation_interrupts_a_read_and_waits_for_a_write(workflows):
     workflows.mock("http", delay=10)
     read = workflows.start(chain(step("get", "http", url="https://a.example")))

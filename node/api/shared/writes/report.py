@@ -254,7 +254,9 @@ class _ExecutionWrites:
                 step = x.calls.calls[number].step
                 segment, place = program.call_segments[step], place_key(step, (number,))
                 if program.writes[segment] and place not in self._entries.in_doubt:
-                    yield self._sent_as(segment, (number,), f"{place}:g{x.generation + 1}")
+                    retained = self._entries.retained_keys.get(place)
+                    suffix = retained.key_suffix if retained else f":g{x.generation + 1}"
+                    yield self._sent_as(segment, (number,), place + suffix)
         elif self._is_retried:
             root = [segment for segment, body in enumerate(program.scope_of) if body == 0]
             retried = replace(x, generation=x.generation + 1)
