@@ -192,7 +192,7 @@ async def _answer_by_signal(
     """Treat the name in `id` as a signal name, and send the answer to any step that waits or will wait for it."""
     execution_id, signal = parse_approval_id(id)
     chosen = {"approved": choice == "approved"} if choice in DEFAULT_CHOICES else {"choice": choice}
-    execution = await client.signal(execution_id, signal, {**given.fields({}), **chosen}, require_path=True)
+    execution = await client.signal(execution_id, signal, {**given.fields({}), **chosen})
     return execution, _describe_outcome(chosen, waits=signal in execution.raw["signal"]["waits"])
 
 

@@ -90,7 +90,6 @@ def command(
             key=key,
             step=step,
             path=path or (),
-            require_path=True,
             start={"inputs": inputs} if start else None,
         )
 

@@ -19,7 +19,6 @@ from node.language.steps.base import Step
 from node.language.v2.child_workflows import check_child_names
 from node.language.v2.lint.checks import (
     check_approvals,
-    check_approvals_in_loops,
     check_null_templates,
     check_policy_keys,
     check_time_literals,
@@ -116,7 +115,6 @@ _VERSION_2_CHECKS: Final = (
     check_time_literals,
     check_policy_keys,
     check_url_templates,
-    check_approvals_in_loops,
     lambda plan: check_child_names(plan.definition),
     check_race_survivors,
 )

@@ -61,7 +61,7 @@ async def test_a_repeated_decision_is_refused_and_the_next_round_waits(
         if not is_early:
             await next_round(it, id)
             await until(lambda: paths(it, id))
-        await send(it, id, NAME, YES, ANN, require_path=True)
+        await send(it, id, NAME, YES, ANN)
         for sender in (ANN, BOB):
             with refused("not_waiting"):
                 await send(it, id, NAME, YES, sender)
@@ -70,8 +70,25 @@ async def test_a_repeated_decision_is_refused_and_the_next_round_waits(
         await next_round(it, id)
         await until(lambda: paths(it, id) == [second])
         with refused("path_required"):
-            await send(it, id, NAME, YES, ANN, require_path=True)
-        assert (await send(it, id, NAME, NO, ANN)).signal.taken
+            await send(it, id, NAME, YES, ANN)
+        assert (await send(it, id, NAME, NO, ANN, at=("boss", second))).signal.taken
+
+
+async def test_a_repeated_decision_does_not_reach_another_step_with_the_same_signal() -> None:
+    steps = [node(id, "approval", name="ok") for id in ("first", "second", "third")]
+    async with level2() as it:
+        id = (
+            await it.start({"nodes": steps, "edges": edges("first.approved>second", "second.approved>third")})
+        ).id
+        await until(lambda: paths(it, id, "ok"))
+        await send(it, id, "ok", YES, ANN)
+        await until(lambda: paths(it, id, "ok"))
+        with refused("path_required"):
+            await send(it, id, "ok", YES, ANN)
+        await send(it, id, "ok", YES, BOB)
+        await until(lambda: paths(it, id, "ok"))
+        await send(it, id, "ok", NO, ANN, at=("third", ()))
+        assert results(await it.end(id))["third"]["approved"] is False
 
 
 async def test_a_surplus_early_vote_counts_neither_for_the_next_round_nor_in_a_fork() -> None:
@@ -105,10 +122,10 @@ async def test_a_repeated_vote_without_a_path_does_not_reach_a_parallel_round() 
         id = (await it.start({"nodes": steps, "edges": edges("loop.item>boss")})).id
         await until(lambda: len(paths(it, id)) == 2)
         with refused("path_required"):
-            await send(it, id, NAME, YES, ANN, require_path=True)
-        await send(it, id, NAME, YES, ANN, at=("boss", (0,)), require_path=True)
+            await send(it, id, NAME, YES, ANN)
+        await send(it, id, NAME, YES, ANN, at=("boss", (0,)))
         with pytest.raises(Conflict):
-            await send(it, id, NAME, YES, ANN, at=("boss", (0,)), require_path=True)
+            await send(it, id, NAME, YES, ANN, at=("boss", (0,)))
 
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["waiting", "early"])

@@ -12,6 +12,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.operations import ForkOperation, PauseOperation, SkipOperation
 from node.coordinator.run import commands as c
+from node.coordinator.run.approvals.decisions import waiting_for
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
 from node.features.dead_letters.queries import change_one
@@ -248,11 +249,11 @@ async def test_each_approver_decides_their_own_loop_item_under_one_signal_name()
         x = it.engine.replica.state.executions[view.id]
         scopes = lambda: [a.stage for s in (x.scopes or {}).values() for a in s.attempts.values()]  # noqa: E731
         await until(lambda: scopes() == [3, 3, 3])
-        for who in (BOB, ANN, EVE):
-            await send(it, view.id, "approval:boss", YES, who)
+        for who, index in ((BOB, 2), (ANN, 0), (EVE, 1)):
+            await send(it, view.id, "approval:boss", YES, who, at=("boss", (index,)))
             if who is BOB:
                 with refused("not_an_approver"):
-                    await send(it, view.id, "approval:boss", YES, who)
+                    await send(it, view.id, "approval:boss", YES, who, at=("boss", (0,)))
         assert output(await it.end(view.id)) == [ANN.subject, EVE.subject, BOB.subject]
 
 
@@ -467,11 +468,9 @@ async def test_a_fork_cannot_reuse_a_decision_in_a_loop_for_different_values() -
     async with level2() as it:
         view = await it.start(LOOP)
         x = it.engine.replica.state.executions[view.id]
-        for _ in range(2):
-            await until(
-                lambda: any(a.stage == 3 for s in (x.scopes or {}).values() for a in s.attempts.values())
-            )
-            await send(it, view.id, "approval:boss", YES, ANN)
+        for index in range(2):
+            await until(lambda at=(index,): any(s.path == at for s, _ in waiting_for(x, "approval:boss")))
+            await send(it, view.id, "approval:boss", YES, ANN, at=("boss", (index,)))
         assert output(await it.end(view.id)) == 5
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("each")):

@@ -211,12 +211,12 @@ async def test_items_of_a_loop_are_each_decided_by_several() -> None:
         x = it.engine.replica.state.executions[view.id]
         open_now = lambda: [a.stage for s in (x.scopes or {}).values() for a in s.attempts.values()]  # noqa: E731
         await until(lambda: open_now() == [3, 3])
-        for _ in range(2):
-            await send(it, view.id, NAME, YES, ANN)
+        for index in range(2):
+            await send(it, view.id, NAME, YES, ANN, at=("boss", (index,)))
         with pytest.raises(Conflict, check=transcribed()):
-            await send(it, view.id, NAME, YES, ANN)
-        for _ in range(2):
-            await send(it, view.id, NAME, YES, BOB)
+            await send(it, view.id, NAME, YES, ANN, at=("boss", (1,)))
+        for index in range(2):
+            await send(it, view.id, NAME, YES, BOB, at=("boss", (index,)))
         assert output(await it.end(view.id)) == [[ANN.subject, BOB.subject]] * 2
 
 

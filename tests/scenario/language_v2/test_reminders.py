@@ -196,7 +196,7 @@ async def test_an_item_that_is_tried_again_reminds_under_new_keys() -> None:
         await send(it, id, "go", None, ANN)
         await until(lambda: len(booked) == 2 and NAME in awaited_now(x))
         await advance_time(it, id, HOUR)
-        await send(it, id, NAME, YES, ANN)
+        await send(it, id, NAME, YES, ANN, at=("boss", (0,)))
         assert (await it.end(id)).status == "completed"
         assert len(set(mail.keys)) == len(mail.keys) == 2, mail.keys
 

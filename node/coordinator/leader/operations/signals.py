@@ -10,7 +10,7 @@ the signal is validated again (see `commands.Signal`).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -35,6 +35,7 @@ from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.approval_quorum import (
+    has_decided_another_step,
     is_surplus_vote,
     why_not_buffered,
 )
@@ -107,15 +108,15 @@ class SignalHandler:
         *,
         key: str | None = None,
         at: StepLocation | None = None,
-        require_path: bool = False,
+        require_path: bool = True,
         by_key: bool = False,
     ) -> ExecutionView:
         """Send an encoded value to the step that waits for signal `name`. The signal is durable on return.
 
         It is buffered until a step waits, and repeating it with the same key has no effect. With `at`, it is only for
-        that step and loop path, and is not buffered. With `require_path` and no `at`, an approval in a loop accepts the
-        signal only in its first round, and only while no other round is waiting. With `by_key`, the idempotency key
-        applies to all executions that have the same business key.
+        that step and loop path, and is not buffered. Without `at`, an approval accepts it only if it cannot be the
+        repetition of a decision for another round or step. With `by_key`, the idempotency key applies to all executions
+        that have the same business key.
 
         Raises NotFound, Overloaded, or Conflict if the execution has ended or is ending. Raises RequestInvalid if no
         step will wait for the signal, or if it is an invalid or unauthorized decision.
@@ -128,7 +129,6 @@ class SignalHandler:
             f"the steps that wait for signal {name} keep changing; send it again"
         )
         is_current = False
-        rounds: Collection[StepLocation] | None = () if require_path and at is None else None
         for _ in range(TRIES_MAX):
             if by_key and (repeated := await self._repeated_by_key(id, key)) is not None:
                 return repeated
@@ -139,8 +139,7 @@ class SignalHandler:
                 if x is None:
                     return await self._send_to_ended(id, key)
                 migrations = times_migrated(x)
-                waiting = self._waiting_rounds(x, name)
-                validated = await self._validate(x, name, payload, at, rounds)
+                validated = await self._validate(x, name, payload, at)
             except (NotFound, Conflict, RequestInvalid):
                 if is_current:
                     raise
@@ -155,8 +154,6 @@ class SignalHandler:
                 x = await self._commands.propose(command, size=len(validated.payload) + len(name) + len(by))
             except Conflict as error:
                 refusal = error
-                if rounds is None:  # the next try must not reach a round that began after the signal arrived
-                    rounds = waiting
                 continue
             return self._view_with_signal(x, name)
         raise refusal
@@ -171,10 +168,6 @@ class SignalHandler:
         except NotFound:  # It is no longer retained.
             view = await self._executions.view_by_id(id)
         return replace(view, deduplicated=True)
-
-    def _waiting_rounds(self, x: Execution, name: str) -> set[StepLocation]:
-        program = self._replica.state.definitions[x.plan].program
-        return {_round_of(program, scope, attempt) for scope, attempt in waiting_for(x, name)}
 
     def _view_with_signal(self, x: Execution, name: str) -> ExecutionView:
         """Return the execution's view, including whether the signal was delivered or is buffered."""
@@ -193,18 +186,9 @@ class SignalHandler:
         raise Conflict(f"execution {id} is {x.status}, and accepts no more signals")
 
     async def _validate(
-        self,
-        x: Execution,
-        name: str,
-        payload: bytes,
-        at: StepLocation | None,
-        rounds: Collection[StepLocation] | None,
+        self, x: Execution, name: str, payload: bytes, at: StepLocation | None
     ) -> _ValidatedSignal:
-        """Validate a signal and choose its receiver. Raises RequestInvalid, which says what would be accepted.
-
-        If the signal could be for several rounds of an approval, only a round in `rounds` accepts it. If `rounds` is
-        None, any waiting round does.
-        """
+        """Validate a signal and choose its receiver. Raises RequestInvalid, which says what would be accepted."""
         state = self._replica.state
         program = state.definitions[x.plan].program
         has_level = state.level >= EXTENDED_FIELDS_LEVEL
@@ -228,8 +212,8 @@ class SignalHandler:
                 step = at[0] + "".join(f"[{index}]" for index in at[1])
                 text = f"step {step} of execution {x.id} is not currently waiting for signal {name}"
                 raise RequestInvalid(text, code="not_waiting", status=409)
-        elif now and rounds is not None:
-            now = _unambiguous(x, program, name, now, rounds)
+        elif now:
+            now = _unambiguous(x, program, name, now)
         named = {each.segment: each for each in awaited if each.may_wait_for(name)}
         later = [each for each in named.values() if may_still_wait(x, program, each.segment)]
         if not now and not later:
@@ -255,6 +239,12 @@ class SignalHandler:
         upcoming = [each.segment for each in later]
         if problem := why_not_buffered(x, program, name, upcoming, resolve_actor()[0]):
             text = f"signal {name} was not accepted: {problem}. Decide a round while it waits, and send its `path`"
+            raise RequestInvalid(text, code="not_waiting", status=409)
+        if any(
+            each.type == APPROVAL and has_decided_another_step(x, each.segment, name, resolve_actor()[0])
+            for each in later
+        ):
+            text = f"signal {name} has already decided another step. Send `step` when the next one waits"
             raise RequestInvalid(text, code="not_waiting", status=409)
         if is_surplus_vote(x, program, name, upcoming, resolve_actor()[0]):
             raise Conflict(
@@ -320,31 +310,30 @@ def _round_of(program: Program, scope: Scope, attempt: Attempt) -> StepLocation:
 
 
 def _unambiguous(
-    x: Execution,
-    program: Program,
-    name: str,
-    waiting: Sequence[tuple[Scope, Attempt]],
-    rounds: Collection[StepLocation],
+    x: Execution, program: Program, name: str, waiting: Sequence[tuple[Scope, Attempt]]
 ) -> list[tuple[Scope, Attempt]]:
     """Return the waiting attempts that may receive a signal without a path. Raises RequestInvalid if there are none.
 
-    An approval in a loop qualifies if the round is in `rounds`, or if no other round has waited for this signal.
+    An approval qualifies if no other round has waited for this signal, and the caller has not decided another step
+    with it.
     """
     ambiguous = {
         segment
         for segment, count in Counter(attempt.segment for _, attempt in waiting).items()
-        if program.scope_of[segment]
-        and program.plan.step_types[program.segments[segment].steps[0]] == APPROVAL
-        and (count > 1 or has_ended_round(x, program, segment, name))
+        if program.plan.step_types[program.segments[segment].steps[0]] == APPROVAL
+        and (
+            (program.scope_of[segment] and (count > 1 or has_ended_round(x, program, segment, name)))
+            or has_decided_another_step(x, segment, name, resolve_actor()[0])
+        )
     }
-    found = [
-        each for each in waiting if each[1].segment not in ambiguous or _round_of(program, *each) in rounds
-    ]
-    if found:
+    if found := [each for each in waiting if each[1].segment not in ambiguous]:
         return found
     places = [_round_of(program, *each) for each in waiting]
-    shown = format_names([f"step {step} at path {','.join(map(str, path))}" for step, path in places])
-    what = "a round of the loop" if x.calls is None else "the call that it decides"
+    shown = format_names(
+        [f"step {step}" + (f" at path {','.join(map(str, path))}" if path else "") for step, path in places]
+    )
+    what = "a round of the loop" if places[0][1] else "the step that it decides"
+    what = what if x.calls is None else "the call that it decides"
     text = f"signal {name} was not accepted, because it does not name {what}. Waiting now: {shown}"
     raise RequestInvalid(text, code="path_required", status=409)
 

@@ -123,6 +123,17 @@ def why_not_buffered(
     return None
 
 
+def has_decided_another_step(x: Execution, segment: int, name: str, by: str) -> bool:
+    """Return whether this person may have decided another approval step that has the same signal name."""
+    return any(
+        closed.signal == name
+        and closed.segment != segment
+        and closed.outcome is not None
+        and (_parse_decision(closed.outcome) is None or _votes_of_login([closed.outcome], by))
+        for closed in x.closed or ()
+    )
+
+
 def _votes_of_login(payloads: Sequence[bytes], by: str) -> int:
     names = names_of_login(by)
     return sum(

@@ -92,9 +92,8 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     Requests with the same `key` deliver the signal only once. With `step` (and `path` in a loop), the signal goes only
     to that step, which must be waiting for it.
 
-    To decide an approval in a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the
-    next round. With `require_path`, such an approval rejects a signal without `path`, unless only its first round is
-    waiting.
+    An approval in a loop rejects a signal without `step` and `path`, unless only its first round is waiting. A repeated
+    request therefore cannot decide the next round.
 
     With `start`, the execution must be named as `WORKFLOW/KEY`. If no execution with that business key can receive the
     signal, one is started for it. That also needs the permission to start the workflow.
@@ -104,7 +103,9 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     key: ShortText | None = None
     step: ShortText | None = None
     path: LoopPath = []
-    require_path: bool = False
+    require_path: Annotated[bool, Meta(description="Ignored.", extra_json_schema={"deprecated": True})] = (
+        False
+    )
     start: SignalStart | None = None
 
 
@@ -444,14 +445,14 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
         return execution_reply(await signal_or_start(call, address, first, body.start))
     id = await execution_id_of(call)
     if address:
-        by_key = SendSignalByKey(id, name, payload, key, body.step or "", tuple(body.path), body.require_path)
+        by_key = SendSignalByKey(id, name, payload, key, body.step or "", tuple(body.path))
         return execution_reply(await signal_by_key(call, address, by_key))
     # Older leaders route signals only by name.
     if body.step and (body.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
         return execution_reply(
             await call.call_leader(SendSignalToStep(id, name, payload, key, body.step, tuple(body.path)))
         )
-    signal_type = SendSignalToStep if body.require_path and call.node.level() >= LEVEL_0_23 else SendSignal
+    signal_type = SendSignalToStep if call.node.level() >= LEVEL_0_23 else SendSignal
     return execution_reply(await call.call_leader(signal_type(id, name, payload, key)))
 
 

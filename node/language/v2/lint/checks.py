@@ -15,7 +15,6 @@ from node.language.v2.expressions.functions import FunctionCall
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import StepData
-from node.language.v2.link_targets import signal_of
 from node.language.v2.shapes import StepShape, has_template
 from node.language.v2.step_types import shape_of
 from node.language.v2.steps.approval_decisions import approver_requirements_of, has_too_few_approvers
@@ -58,19 +57,6 @@ def _check_approval(path: str, step: StepPlan, has_reminders: bool) -> Iterable[
     if len(data.get("choices") or ()) > 1 and needed > 1 and data.get("timeout") is None:
         text = f"{step.id!r} waits forever if too few approvers make the same choice; give it a timeout"
         yield ValidationIssue(f"{path}.needed", text)
-
-
-def check_approvals_in_loops(plan: Plan) -> Iterable[ValidationIssue]:
-    """Warn about approvals whose rounds share a signal name, because a repeated request can decide the next one."""
-    if plan.code_step is not None:  # Every call of a function is in a loop, even if it is made only once.
-        return
-    for step in sorted(plan.steps, key=lambda step: step.step.index):
-        if step.type == "approval" and plan.places[step.id].loops and not has_template(signal_of(step)):
-            text = (
-                f"the approval {step.id!r} is in a loop, so API callers must send `step` and `path`, or an idempotency "
-                "key, with each decision; otherwise a repeated request can decide the next item"
-            )
-            yield ValidationIssue(f"nodes[{step.step.index}]", text)
 
 
 def check_null_templates(plan: Plan) -> Iterable[ValidationIssue]:

@@ -13,13 +13,13 @@ import pytest
 
 from node.features.debugging.replay.requests.services import ReplaySignedLinks
 from node.language import codec
-from node.language.analysis.lint import lint_workflow
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.values.signed_links import LinkClaims, link_signer_for
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.nodes.embedded_node import Tenant
 from tests.waiting import eventually
+from thaiyyal import ApiError
 from thaiyyal._transport.connection import ClusterConnection
 
 YES = '{"approved": true}'
@@ -89,13 +89,21 @@ def test_a_link_to_a_plain_approval_decides_only_its_own_item(tenant: Tenant) ->
         reason_at(tenant, id, 2)
 
 
-def test_validation_warns_only_about_rounds_that_share_a_signal() -> None:
-    def warned(workflow: dict[str, Any]) -> bool:
-        return "nodes[2]" in [each.path for each in lint_workflow(compile_plan(load(workflow)))]
-
-    assert warned(refunds())
-    assert not warned(refunds(name="refund-{{ item }}"))
-    assert not warned(refunds() | {"edges": edges("loop.item>inside", "loop.done>boss")})
+@pytest.mark.parametrize("more", [{}, {"require_path": False}, {"require_path": True}])
+def test_a_repeated_request_does_not_approve_the_next_item(tenant: Tenant, more: dict[str, bool]) -> None:
+    with tenant.client() as client:
+        id = client.start(refunds()).id
+        url, body = f"/v1/executions/{id}/signals/approval:boss", {"payload": {"approved": True}, **more}
+        reason_at(tenant, id, 0)
+        tenant.request("POST", url, body)
+        reason_at(tenant, id, 1)
+        with pytest.raises(HTTPError) as over_http:
+            tenant.request("POST", url, body)
+        assert over_http.value.code == 409
+        with pytest.raises(ApiError) as refused:
+            client.signal(id, "approval:boss", {"approved": True})
+        assert refused.value.code == "path_required"
+        assert client.decisions.question(f"{id}/boss@1").status == "waiting"
 
 
 @pytest.mark.parametrize("bound", [LinkClaims(), LinkClaims(round=("boss", (1,)))], ids=["0.22.0", "current"])

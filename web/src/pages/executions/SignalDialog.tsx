@@ -31,7 +31,6 @@ function useSignal(execution: string) {
     const { signal } = await post<SignalResponse>(path, {
       payload,
       key: keyOf([name, payload]),
-      require_path: true,
     })
     if (!signal || signal.taken) return "Signal sent"
     const waits = signal.waits.length ? ` Steps are currently waiting for: ${signal.waits.join(", ")}.` : ""
