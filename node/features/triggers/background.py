@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, Self
@@ -52,7 +53,8 @@ from node.features.triggers.rows import (
     timer_of,
 )
 from node.features.triggers.run_lifecycle import SCHEDULES
-from node.features.triggers.run_requests import run_request
+from node.features.triggers.run_requests import reads_since, run_request
+from node.features.triggers.runs.periods import open_periods
 from node.features.triggers.state import AdvanceSchedule, ReportLateRun
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
@@ -73,6 +75,8 @@ That many occur after an outage, and take a few milliseconds to compute.
 """
 RETRY_S: Final = 1.0
 """The delay before a start is retried after a transient error."""
+_CATCH_UPS_MAX: Final = 10
+"""The most catch-up runs that start with one scheduled run."""
 UNREADABLE_RETRY_S: Final = 3600.0
 SCAN_CHUNK_SIZE, PAUSE_S = 500, 0.005
 """The chunk size and the pause of a new leader's scan for outdated time zone rules and calendars.
@@ -256,6 +260,10 @@ class ScheduleService(BackgroundService):
                 self._on_decided(key)
             else:
                 await self._propose(coordinator, key, start.missed_command(result.message))
+        if catch_ups := [request for start in starts for request in start.catch_ups]:
+            with suppress(ThaiyyalError):  # A gap whose run is refused remains until the next scheduled time.
+                results = await self._start(catch_ups)
+                self._counts["started"] += sum(not isinstance(each, ThaiyyalError) for each in results)
 
     async def _propose(
         self, coordinator: Coordinator, key: Key, command: AdvanceSchedule | ReportLateRun
@@ -312,18 +320,29 @@ class ScheduleService(BackgroundService):
             inputs = (await self._call_leader(GetSchedule(*key))).inputs or b""
         due = run.due
         start = _PendingStart(key, place.mark, run)
+        gaps, since = [], place.since
+        if reads_since(inputs):
+            *gaps, (since, _) = open_periods(place)
         try:
             start.request = run_request(
                 *key,
                 definition,
                 inputs,
                 time=due.time,
-                since=place.since,
+                since=since,
                 claim=RunClaim(place.mark, run.position),
                 deadline=due.start + definition.finish_within_s if definition.finish_within_s else 0.0,
             )
         except RequestInvalid as error:
             return start.missed_command(error.message)
+        for first, last in gaps[:_CATCH_UPS_MAX]:
+            with suppress(RequestInvalid):  # The gap remains.
+                claim = RunClaim(run.position.mark, None)
+                start.catch_ups.append(
+                    run_request(
+                        *key, definition, inputs, time=last, since=first, claim=claim, is_catch_up=True
+                    )
+                )
         return start
 
     def figures(self) -> Mapping[str, Any]:
@@ -336,13 +355,14 @@ class ScheduleService(BackgroundService):
 class _PendingStart:
     """A scheduled run that is about to be started."""
 
-    __slots__ = ("_before", "_run", "key", "request")
+    __slots__ = ("_before", "_run", "catch_ups", "key", "request")
     request: StartRequest
 
     def __init__(self, key: Key, before: Watermark, run: StartDecision) -> None:
         self.key = key
         self._before = before
         self._run = run
+        self.catch_ups: list[StartRequest] = []  # The runs for earlier periods that no run has completed.
 
     def missed_command(self, reason: str) -> AdvanceSchedule:
         """Return the command that records the run as missed, for a run that can never start."""

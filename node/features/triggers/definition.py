@@ -70,7 +70,8 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """The body of `PUT /v1/schedules/{name}`.
 
     `when` has exactly one of `cron`, `every` (with `from`), `at`, `event`, `hook` or the name of a message trigger, and
-    optionally a `zone`. Strings in `inputs` can use `{{ schedule.time }}`, `{{ schedule.since }}` and
+    optionally a `zone`. Strings in `inputs` can use `{{ schedule.time }}`, `{{ schedule.since }}`,
+    `{{ schedule.previous }}` and
     `{{ schedule.event }}`. For a webhook, `{{ request }}` is the same as `{{ schedule.event }}`.
 
     `on_conflict` applies if the workflow's business key is in use. With `signal`, the trigger sends a signal by key.

@@ -99,6 +99,7 @@ from node.features.triggers.rows import (
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import format_local_time, render_inputs, schedule_variables
 from node.features.triggers.runs.failure_handler import CLASSIFIED_HANDLER_ERROR
+from node.features.triggers.runs.periods import next_since
 from node.features.triggers.views import (
     CalendarView,
     ScheduledTimeView,
@@ -292,7 +293,7 @@ class PlanManualRun(Query[ManualRunPlan], frozen=True, tag=6):
         if self.time is not None and row is not None:  # It was scheduled, possibly by an earlier rule.
             return ManualRunPlan(schedule.definition, inputs, self.time, row.since)
         if self.time is None or definition.rule is None:
-            since = SCHEDULE_PROGRESS.of(leader.state)[key].since
+            since = next_since(SCHEDULE_PROGRESS.of(leader.state)[key])
             declared = declared_inputs(leader.state, self.tenant, schedule.definition)
             return ManualRunPlan(schedule.definition, inputs, now, since, declared)
         due = definition.rule.after(watermark_at(self.time - 60.0, definition.zone))

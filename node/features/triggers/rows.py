@@ -26,6 +26,8 @@ _SOON_CHUNK_SIZE, _LATER_CHUNK_SIZE = 1000, 400
 """The rows scanned per chunk in the two passes that set alarms. The first pass sets only the few imminent ones."""
 Key = tuple[str, str]
 """(tenant, name)"""
+Period = tuple[float, float]
+"""The Unix times (since, until]."""
 K = TypeVar("K", bound=tuple[Any, ...])
 R = TypeVar("R")
 
@@ -84,6 +86,11 @@ class ScheduleProgress(Struct, array_like=True, frozen=True, gc=False):
     took_s: tuple[float, ...] = ()  # The durations of the last completed runs.
     told_late: float = 0.0  # The last scheduled time that was reported as late without having started.
     last: ScheduleLogEntry | None = None  # The most recently started run.
+    # The following fields are set from feature level 21 on. See runs/periods.py.
+    gaps: tuple[Period, ...] = ()  # The periods before `since` that no run covers.
+    tracked_from: float | None = (
+        None  # `gaps` is complete after this time. None if no run reads `schedule.since`.
+    )
 
 
 class IncompleteRun(Struct, array_like=True, frozen=True):
@@ -169,6 +176,7 @@ class RunClaim(Struct, array_like=True, frozen=True):
     method: str = ""  # Set only for a new webhook delivery, like the next two. See `WebhookDelivery`.
     response: DeliveryResponse | None = None
     workflow: str = ""
+    reads_since: bool = False  # The run's inputs use `schedule.since`.
 
 
 class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):

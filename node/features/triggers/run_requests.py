@@ -16,6 +16,7 @@ from node.coordinator.interface.views import KeyedSignal, StartOptions, StartReq
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.input_mapping import DeclaredInputs, MappedInputs, complete_inputs
+from node.features.triggers.lookups import previous_scheduled_time
 from node.features.triggers.rows import NAME, RunClaim
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
@@ -32,6 +33,7 @@ WORK_MAX: Final = 100_000
 _UNKNOWN_REQUEST_FIELD: Final = re.compile(
     r"""(?<![\w.'"/])request\.(?!(?:method|headers|query|body)\b)(\w+)"""
 )
+_READS_SINCE: Final = re.compile(rb"""schedule\s*(?:\??\.\s*since\b|\[\s*["']since)|\{\{\s*schedule\s*\}\}""")
 _encode_claim: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -39,6 +41,11 @@ def format_local_time(moment: float, zone: str) -> str:
     """Format a time for a workflow. It is in the schedule's zone, with an offset, so it shows the local date."""
     at = datetime.fromtimestamp(int(moment), UTC)
     return at.strftime("%Y-%m-%dT%H:%M:%SZ") if zone == "UTC" else with_offset(at, zone_of(zone)).isoformat()
+
+
+def reads_since(inputs: bytes) -> bool:
+    """Return whether a schedule's decrypted inputs use `schedule.since`, or all of `schedule`."""
+    return _READS_SINCE.search(inputs) is not None
 
 
 def run_request(
@@ -60,6 +67,7 @@ def run_request(
     key: str | None = None,
     by: Caller | None = None,
     id: str = "",
+    is_catch_up: bool = False,
 ) -> StartRequest:
     """Return the request that starts one run.
 
@@ -72,7 +80,11 @@ def run_request(
     body = definition.body
     concurrency = body.concurrency
     slot = f"{NAME}/{name}"
-    schedule = schedule_variables(name, definition, time, since)
+    is_incremental = reads_since(inputs)
+    if is_incremental:
+        claim = msgspec.structs.replace(claim, reads_since=True)
+    needs_previous = is_incremental or b"previous" in inputs or "previous" in (concurrency.key or "")
+    schedule = schedule_variables(name, definition, time, since, with_previous=needs_previous)
     if event is not None:
         schedule["event"] = event
     starter = TriggerOrigin(
@@ -82,7 +94,7 @@ def run_request(
         since,
         f"{slot}/{backfill_id}" if backfill_id else slot,
         most or concurrency.max,
-        "queue" if backfill_id else definition.on_full,
+        "queue" if backfill_id or is_catch_up else definition.on_full,
         deadline,
         backfill_id,
         by=claim.by,
@@ -133,11 +145,13 @@ def start_options(definition: ScheduleDefinition, schedule: dict[str, Any]) -> S
 
 
 def schedule_variables(
-    name: str, definition: ScheduleDefinition, time: float, since: float
+    name: str, definition: ScheduleDefinition, time: float, since: float, *, with_previous: bool = True
 ) -> dict[str, Any]:
-    """Return the fields of `schedule` in input templates, except for `event`."""
-    zone = definition.zone
-    return {"name": name, "time": format_local_time(time, zone), "since": format_local_time(since, zone)}
+    """Return the fields of `schedule` in input templates, except for `event`. `previous` takes a search to find."""
+    times = {"time": time, "since": since}
+    if with_previous and definition.rule is not None:
+        times["previous"] = previous_scheduled_time(definition, time)
+    return {"name": name} | {field: format_local_time(at, definition.zone) for field, at in times.items()}
 
 
 def _names(schedule: dict[str, Any]) -> dict[str, Any]:
@@ -237,7 +251,7 @@ def check_input_templates(inputs: bytes, *, is_webhook: bool) -> Sequence[Compil
     hint = (
         "request.body, .headers, .query or .method"
         if is_webhook
-        else "schedule.time, .since, .name or .event"
+        else "schedule.time, .since, .previous, .name or .event"
     )
     for expression in expressions:
         if expression.secrets:

@@ -38,7 +38,7 @@ from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
-from node.coordinator.run.retries.revival import revive, why_values_are_gone
+from node.coordinator.run.retries.revival import revive, why_trigger_refuses, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
 from node.coordinator.run.sagas.cleanup import resolve_write
 from node.coordinator.run.sagas.compensations import blocking_writes
@@ -181,6 +181,8 @@ class Revive(Command, frozen=True, tag=34):
             return CommandRefused("conflict", f"execution {x.id} cannot continue: {missing}")
         if in_use := why_key_in_use(state, business_key_of(x)):
             return CommandRefused(KEY_IN_USE, f"execution {x.id} cannot be retried while {in_use}")
+        if problem := why_trigger_refuses(state, x):
+            return CommandRefused("conflict", f"execution {x.id} was not retried: {problem}")
         program = definition.program
         revive(t, x, definition, attribution_of(self))
         retried_by_person(x)

@@ -92,6 +92,13 @@ class TriggerRows(Rows[K, R]):
     def restarted(self, t: Transition, x: Execution, successor: Execution, starter: TriggerOrigin) -> None:
         """Handle an execution that continues as `successor`. Only the last one of such a chain reaches `ended`."""
 
+    def why_not_retried(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
+        """Return why an ended execution must not run again, or "" if it may."""
+        return ""
+
+    def retried(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Handle an ended execution that runs again. Another `ended` follows."""
+
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
         """Describe what an execution that has its turn still waits for, or return "" if it can start."""
         raise NotImplementedError

@@ -8,6 +8,7 @@ from typing import Any
 
 from node.coordinator.run.calls.rewind import why_not_rewound
 from node.coordinator.run.lifecycle.activation import make_live
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.retries.legacy_retries import (
     derive_retained_keys,
     derive_retry_state,
@@ -33,10 +34,19 @@ def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:
     ).why_unusable(state, x.key_rows or ())
 
 
+def why_trigger_refuses(state: State, x: Execution) -> str:
+    """Return why the trigger of an ended execution does not allow a retry, or "" if it does."""
+    if not x.status or x.starter is None:
+        return ""
+    return trigger_rows_of(state, x.starter).why_not_retried(state, x, x.starter)
+
+
 def why_writes_would_repeat(
     state: State, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool] = lambda _: True
 ) -> str:
     """Return why running the selected steps again could repeat a write, or "" if it could not."""
+    if problem := why_trigger_refuses(state, x):
+        return problem
     if x.status and x.calls is not None and (problem := why_not_rewound(x.calls, program)):
         return problem
     entries = with_retry_state(state, x, program).retry_state or RetryState()
@@ -77,4 +87,6 @@ def revive(
     derive_retained_keys(t.state, x, definition.program)
     x.generation += 1
     make_live(t, x, definition)
+    if x.starter is not None:
+        trigger_rows_of(t.state, x.starter).retried(t, x, x.starter)
     x.journal.append(operation_entry(t.now, event, **about, generation=x.generation))

@@ -29,6 +29,8 @@ class TriggerOrigin(Struct, array_like=True, frozen=True):
     has_other_callers: bool = (
         False  # A start or signal from elsewhere joined it as it waited. Also from level 20.
     )
+    # For a requested run, the parts of its interval that no other run had covered. From feature level 21 on.
+    taken: tuple[tuple[float, float], ...] = ()
 
     def has_same_source(self, other: TriggerOrigin | None) -> bool:
         """Return whether another start comes from the same trigger, and belongs to the same `batch`."""

@@ -15,7 +15,8 @@ from node.features.triggers.definition import definition_of
 from node.features.triggers.field_errors import invalid_field
 from node.features.triggers.lookups import completed_times, load_timetable, previous_scheduled_time
 from node.features.triggers.recurrence.watermarks import watermark_at
-from node.features.triggers.rows import BACKFILLS, Backfill
+from node.features.triggers.rows import BACKFILLS, SCHEDULE_PROGRESS, Backfill
+from node.features.triggers.runs.periods import uncovered_since
 from node.features.triggers.views import get_authorized_schedule
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             )
         last = min(self.last, leader.consensus_wall_time())
         completed = frozenset() if self.again else await completed_times(leader, key, self.first, last)
+        progress = SCHEDULE_PROGRESS.of(leader.state)[key]
         watermark = first_watermark = watermark_at(self.first - 60.0, definition.zone)
         times: list[float] = []
         skipped = 0
@@ -67,7 +69,11 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             watermark = due.mark
             if due.time < self.first:
                 first_watermark = watermark
-            elif due.closed or due.time in completed:
+            elif (
+                due.closed
+                or due.time in completed
+                or (not self.again and uncovered_since(progress, due.time) is None)
+            ):
                 skipped += 1
             else:
                 times.append(due.time)

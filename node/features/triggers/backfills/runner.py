@@ -19,9 +19,17 @@ from node.errors import Conflict, ThaiyyalError
 from node.features.triggers.lookups import completed_times, load_timetable
 from node.features.triggers.planner import Timetable
 from node.features.triggers.queries import GetSchedule
-from node.features.triggers.rows import BACKFILLS, NAME, Backfill, RunClaim
+from node.features.triggers.rows import (
+    BACKFILLS,
+    NAME,
+    SCHEDULE_PROGRESS,
+    Backfill,
+    RunClaim,
+    ScheduleProgress,
+)
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import run_request
+from node.features.triggers.runs.periods import uncovered_since
 from node.features.triggers.state import AdvanceBackfill
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
@@ -97,7 +105,9 @@ class BackfillRunner:
                 return
             timetable = load_timetable(state, key, schedule)
             completed = frozenset() if row.again else await self.completed(id, row)
-            step = _next_step(id, row, timetable, completed)
+            step = _next_step(
+                id, row, timetable, completed, SCHEDULE_PROGRESS.of(self._coordinator.state)[key]
+            )
             if isinstance(step, AdvanceBackfill):
                 await self._coordinator.commands.propose(step)
                 continue
@@ -120,7 +130,11 @@ class BackfillRunner:
 
 
 def _next_step(
-    id: BackfillKey, row: Backfill, timetable: Timetable, completed: frozenset[float]
+    id: BackfillKey,
+    row: Backfill,
+    timetable: Timetable,
+    completed: frozenset[float],
+    progress: ScheduleProgress,
 ) -> AdvanceBackfill | tuple[float, float, object]:
     """Return (time, since, position) of the next run, or a command that skips times or ends the backfill."""
     watermark, since, skipped = row.mark, row.since, 0
@@ -128,9 +142,11 @@ def _next_step(
         due = timetable.after(watermark)
         if due is None or due.time > row.last:
             return AdvanceBackfill(*id, row.mark, watermark, since, skipped, True)
-        if not due.closed and due.time not in completed and not skipped:
-            return due.time, since, timetable.position_at(due.mark, None)
-        if skipped >= SKIPPED_MAX or (not due.closed and due.time not in completed):
+        earliest = since if row.again else uncovered_since(progress, due.time)
+        is_wanted = not due.closed and due.time not in completed and earliest is not None
+        if is_wanted and not skipped:
+            return due.time, max(since, earliest or since), timetable.position_at(due.mark, None)
+        if skipped >= SKIPPED_MAX or is_wanted:
             return AdvanceBackfill(*id, row.mark, watermark, since, skipped, False)
         watermark, skipped = due.mark, skipped + 1
         since = since if due.closed else due.time

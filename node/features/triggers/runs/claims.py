@@ -27,6 +27,7 @@ from node.features.triggers.rows import (
     ScheduleProgress,
     WebhookDelivery,
 )
+from node.features.triggers.runs.periods import is_period_taken, take_period
 from node.features.triggers.runs.progress import advance_progress, append_log_entry, save_progress
 from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.runs.waiting import unblock_dependents
@@ -58,6 +59,8 @@ def claim_run(
         return CommandRefused("conflict", "another decision about this due time came first")
     if starter.batch and (backfill is None or backfill.status != "running"):
         return CommandRefused("conflict", f"the backfill {starter.batch} does not go on")
+    if is_period_taken(t.state, progress, starter, claim, backfill):
+        return CommandRefused("conflict", "another run has just taken a part of its period")
     is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
     if is_delivery and progress.paused is not None and start.acts_now:
         return CommandRefused("overloaded", paused_text(progress.paused), limit=NO_BACKLOG)
@@ -112,6 +115,7 @@ def claim_run(
         store_delivery(t, key, claim.delivery, WebhookDelivery(starter.time, claim.event))
     elif claim.by and claim.delivery and schedules_of(t.state)[key].hook and t.state.level >= LEVEL_0_23:
         record_resend(t, key, claim.delivery)
+    before = progress
     if backfill is not None:
         position = claim.moved
         assert position is not None, "a backfill moves its own mark"
@@ -125,6 +129,8 @@ def claim_run(
     elif is_run and starter.since <= progress.since < starter.time:
         # Advance `since` only if this leaves no gap. Otherwise the next run covers the gap.
         progress = replace(progress, since=starter.time, last=line)
+    if is_run:
+        progress, starter = take_period(t.state, key, before, progress, starter, claim)
     save_progress(t, key, progress if backfill is not None else advance_progress(progress, claim.moved))
     if rejection:
         unblock_dependents(t, key)

@@ -61,10 +61,7 @@ def date_expression(name: str, date_filter: str | None = None) -> str:
 
 
 def interval_start(when: Tree) -> str | None:
-    """Return an expression for the previous scheduled time, or None if the intervals differ in length.
-
-    Unlike `schedule.since`, the expression does not move back after a skipped run.
-    """
+    """Return an expression for the previous scheduled time, or None if the intervals differ in length."""
     if "every" in when:
         return _earlier(when["every"][:-1], _UNITS[when["every"][-1]], when["zone"])
     for pattern, unit in _FIXED_INTERVALS.items():

@@ -234,7 +234,7 @@ def _date_inputs(given: Any, when: Tree, version: Version, differences: list[str
     is_timetable = isinstance(given, UnresolvedValue)
     start = interval_start(when)
     inputs = {
-        "logical_date": f"{{{{ {start or 'schedule.since'} }}}}",
+        "logical_date": f"{{{{ {start or 'schedule.previous'} }}}}",
         "data_interval_end": "{{ schedule.time }}",
     }
     if "DataInterval" in given.last if is_timetable else version == 2:

@@ -52,7 +52,7 @@ const INPUT_HINTS: Partial<Record<WhenKind, string>> = {
   event: "Use templates: `{{ schedule.event }}` is the event, and `{{ schedule.event.data }}` is its data.",
 }
 const TIME_INPUT_HINT =
-  "Use templates: `{{ schedule.time }}` is the scheduled time, and `{{ schedule.since }}` is that of the previous run."
+  "Use templates: `{{ schedule.time }}` is the scheduled time, and `{{ schedule.since }}` starts the period that is left."
 
 function focusPrompt(element: HTMLElement | null) {
   element?.querySelector("select")?.focus()

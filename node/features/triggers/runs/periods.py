@@ -1,0 +1,167 @@
+"""Gives each period of a schedule that reads `schedule.since` to one run at a time. From feature level 21.
+
+A run takes its period when it is accepted or retried, and returns it unless it completes. A returned period is a *gap*.
+The next run starts at a gap that it adjoins. Any other gap gets a catch-up run, because the period in between belongs
+to another run.
+
+Runs of events and webhooks have no scheduled times, and can overlap. After a failure, only their `since` moves back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf
+
+from msgspec.structs import replace
+
+from node.coordinator.interface.executions import TriggerOrigin
+from node.coordinator.interface.state import State
+from node.feature_levels import LEVEL_0_24
+from node.features.triggers.message_triggers.rows import TRIGGERS
+from node.features.triggers.rows import NAME, Backfill, Key, Period, RunClaim, ScheduleProgress
+from node.features.triggers.runs.schedule_index import schedules_of
+from node.features.triggers.time_format import time_text
+
+
+def open_periods(progress: ScheduleProgress) -> tuple[Period, ...]:
+    """Return the periods that belong to no run, in order. The last one has no end."""
+    return _merged([*progress.gaps, (progress.since, inf)])
+
+
+def next_since(progress: ScheduleProgress) -> float:
+    """Return the start of the period of the schedule's next run."""
+    return progress.since if progress.tracked_from is None else open_periods(progress)[-1][0]
+
+
+def uncovered_since(progress: ScheduleProgress, time: float) -> float | None:
+    """Return the earliest start for a run that ends at `time`, or None if that time belongs to another run."""
+    if progress.tracked_from is None or time <= progress.tracked_from:
+        return -inf
+    return next((since for since, until in open_periods(progress) if since < time <= until), None)
+
+
+def is_period_taken(
+    state: State,
+    progress: ScheduleProgress,
+    starter: TriggerOrigin,
+    claim: RunClaim,
+    backfill: Backfill | None,
+) -> bool:
+    """Return whether another run has taken a part of the period since the leader planned this run."""
+    if state.level < LEVEL_0_24 or not claim.reads_since or claim.before is None:
+        return False
+    if backfill is None:
+        return not _is_open(progress, (starter.since, starter.time))
+    since = uncovered_since(progress, starter.time)
+    return not backfill.again and (since is None or starter.since < since)
+
+
+def take_period(
+    state: State,
+    key: Key,
+    before: ScheduleProgress,
+    progress: ScheduleProgress,
+    starter: TriggerOrigin,
+    claim: RunClaim,
+) -> tuple[ScheduleProgress, TriggerOrigin]:
+    """Give an accepted run the open parts of its period. `before` is the progress before the run was accepted."""
+    if state.level < LEVEL_0_24:
+        return progress, starter
+    if not claim.reads_since:
+        is_clear = progress.tracked_from is None and not progress.gaps
+        return (progress if is_clear else replace(progress, gaps=(), tracked_from=None)), starter
+    available = open_periods(before)
+    if progress.tracked_from is None:
+        running = [x.starter.since for x in state.runs_of(NAME, *key) if x.starter and not x.starter.by]
+        progress = replace(progress, tracked_from=min([available[0][0], *running]))
+    if not _has_times(state, key):
+        return progress, starter
+    period = starter.since, starter.time
+    if starter.by or starter.batch:
+        parts = [(max(since, period[0]), min(until, period[1])) for since, until in available]
+        starter = replace(starter, taken=tuple(part for part in parts if part[0] < part[1]))
+    last = max(before.since, starter.time)
+    gaps = _without([*before.gaps, (before.since, last)], period)
+    return _with_gaps(state, replace(progress, since=last), gaps), starter
+
+
+def end_period(
+    state: State, key: Key, progress: ScheduleProgress, starter: TriggerOrigin, *, is_completed: bool
+) -> ScheduleProgress:
+    """Return the period of a run that has ended to its schedule, unless the run has completed."""
+    if state.level < LEVEL_0_24:
+        return progress
+    if is_completed:
+        if not progress.gaps:
+            return progress
+        return _with_gaps(state, progress, _without(progress.gaps, (starter.since, starter.time)))
+    if _has_times(state, key):
+        return _with_gaps(state, progress, [*progress.gaps, *_periods_of(progress, starter)])
+    if progress.tracked_from is None:
+        return progress
+    return replace(progress, since=min(progress.since, starter.since))
+
+
+def retake_period(state: State, progress: ScheduleProgress, starter: TriggerOrigin) -> ScheduleProgress:
+    """Give a retried run its period again."""
+    gaps = progress.gaps
+    for period in _periods_of(progress, starter):
+        gaps = _without(gaps, period)
+    return _with_gaps(state, progress, gaps)
+
+
+def why_covered(state: State, key: Key, progress: ScheduleProgress, starter: TriggerOrigin) -> str:
+    """Return why a retry of an ended run would cover a period twice, or "" if it would not."""
+    if progress.tracked_from is None or not _has_times(state, key):
+        return ""
+    if all(_is_open(progress, period) for period in _periods_of(progress, starter)):
+        return ""
+    return (
+        f"another run of schedule {key[1]!r} has taken over its period, which starts at {time_text(starter.since)}. "
+        f"See `thaiyyal-node schedules log {key[1]}`. To process the period twice, use `schedules run --time`"
+    )
+
+
+def _has_times(state: State, key: Key) -> bool:
+    schedule = schedules_of(state)[key]
+    return not (schedule.hook or schedule.event or key in TRIGGERS.of(state))
+
+
+def _periods_of(progress: ScheduleProgress, starter: TriggerOrigin) -> Iterable[Period]:
+    """Return the periods that belong to a run. A requested run has only those that no other run had."""
+    if starter.by or starter.batch:
+        return starter.taken
+    is_tracked = progress.tracked_from is None or progress.tracked_from < starter.time
+    return [(starter.since, starter.time)] if is_tracked else []
+
+
+def _is_open(progress: ScheduleProgress, period: Period) -> bool:
+    first, last = period
+    return first >= last or any(since <= first and last <= until for since, until in open_periods(progress))
+
+
+def _with_gaps(state: State, progress: ScheduleProgress, periods: Iterable[Period]) -> ScheduleProgress:
+    """Store the gaps. Above the limit, the oldest are joined, because covering a period twice loses nothing."""
+    gaps = _merged(periods)
+    if (excess := len(gaps) - max(state.limits.schedules.unsettled_max, 1)) > 0:
+        gaps = ((gaps[0][0], gaps[excess][1]), *gaps[excess + 1 :])
+    return replace(progress, gaps=gaps)
+
+
+def _merged(periods: Iterable[Period]) -> tuple[Period, ...]:
+    merged: list[Period] = []
+    for since, until in sorted(periods):
+        if merged and since <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(until, merged[-1][1])
+        elif since < until:
+            merged.append((since, until))
+    return tuple(merged)
+
+
+def _without(periods: Iterable[Period], removed: Period) -> tuple[Period, ...]:
+    return _merged(
+        part
+        for since, until in periods
+        for part in ((since, min(until, removed[0])), (max(since, removed[1]), until))
+        if part[0] < part[1]
+    )
