@@ -17,6 +17,7 @@ import aiosmtplib
 from thaiyyal import Connection, ConnectionFailed, Secret, StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.effects import before_write, no_effect
+from thaiyyal_kit.markup import Html
 from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached, writing
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
 from thaiyyal_mail.composing import compose, filled, further_headers, header, mailbox, mailboxes
@@ -135,7 +136,7 @@ async def send(
     to: str | list[str],
     subject: str,
     text: str | None = None,
-    html: str | None = None,
+    html: Html | None = None,
     parameters: dict[str, Any] | None = None,
     attachments: list[Any] | None = None,
     cc: str | list[str] | None = None,
@@ -154,8 +155,8 @@ async def send(
         to: One address, or a list of them.
         subject: The subject, on a single line.
         text: The plain text body.
-        html: The HTML body, with `%(name)s` for each value. Values from templates are not escaped.
-        parameters: The values for `html`, by name. They are HTML-escaped.
+        html: The HTML body. The values of templates are escaped, unless they are in `raw()`.
+        parameters: The value for each `%(name)s` in `html`. They are HTML-escaped.
         attachments: Files, or objects with `name` and either `file` or `text`. `cid:NAME` in `html` embeds one.
         cc: The recipients of a copy.
         bcc: The recipients of a blind copy.
