@@ -137,5 +137,8 @@ def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_
             assert new.cli("cluster", "resume", "--yes").returncode == 0
             assert [client.wait(id).status for id in (wanted, harmless)] == ["completed", "completed"]
             assert [len(sink.of(name)) for name in ("pay", "mail", "ship")] == [1, 1, 1]
-            assert len(new.request("GET", "/v1/audit?action=resumeCluster")["records"]) == 1
+            audited = new.request("GET", "/v1/audit?action=resumeCluster")["records"]
+            assert [each["tenant"] for each in audited].count("") == 1, (
+                "the refusal is not a record of the cluster"
+            )
             assert client.cluster.resume().paused == ()

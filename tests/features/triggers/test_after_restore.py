@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from node.features.backup.state import PauseAfterRestore, ResumeCluster
 from node.features.triggers.backfills.queries import ListBackfills, PlanBackfill, PutBackfill
+from tests.features.triggers.message_triggers.rig import world
 from tests.features.triggers.rig import scheduled
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 
@@ -50,3 +53,19 @@ async def test_backfills_are_paused_after_a_restore(tmp_path):
         await c.cluster.coordinator.commands.propose(PauseAfterRestore())
         [view] = await c.ask(ListBackfills("default", "s"))
         assert view.backfill.status == "paused"
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("queue", ["a"]), ("topic", [])])
+@virtual
+async def test_a_message_trigger_resumes_with_the_cluster_unless_it_would_read_messages_again(
+    tmp_path, kind, expected
+):
+    async with world(tmp_path) as w:
+        await w.put(kind)
+        await w.started()
+        await w.cluster.coordinator.commands.propose(PauseAfterRestore())
+        await w.started()
+        w.servers.publish("a")
+        assert await w.started() == []
+        await w.cluster.coordinator.commands.propose(ResumeCluster())
+        assert await w.started() == expected

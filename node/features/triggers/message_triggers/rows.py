@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Annotated, Final
+from typing import Annotated, Final, cast
 from zlib import crc32
 
 from msgspec import Struct, field
@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.resources import PackageCatalog
 from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import RowLimit, RowMover, Rows, Table
+from node.coordinator.interface.tables import RowLimit, RowMover, Rows, Table, TableOwner
+from node.feature_levels import LEVEL_0_24
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
 from node.json_fields import Doc, Timestamp
@@ -28,7 +29,7 @@ RECENT_REJECTIONS_MAX: Final = 10
 
 PartitionKey = tuple[str, str, str]
 """(tenant, name of the schedule, partition)"""
-_IN_DOUBT: Final = "the cluster has begun again from a copy, and messages since then may start a second time"
+_IN_DOUBT: Final = "the cluster was restored or recovered, so later messages would be read a second time"
 
 
 class PossibleLoss(Struct, array_like=True, frozen=True):
@@ -97,11 +98,14 @@ class MessageTriggerRows(Rows[Key, MessageTrigger]):
     `on_change` is called when the assignments may have to change. It runs inside `apply`, so it must only set a flag.
     """
 
-    __slots__ = ("on_change",)
+    __slots__ = ("_state", "on_change")
 
     def __init__(self) -> None:
         super().__init__()
         self.on_change: Callable[[], None] = _ignore_change
+
+    def link(self, state: TableOwner) -> None:
+        self._state = cast(State, state)
 
     def __setitem__(self, key: Key, row: MessageTrigger) -> None:
         super().__setitem__(key, row)
@@ -118,9 +122,13 @@ class MessageTriggerRows(Rows[Key, MessageTrigger]):
         return [(key[0], "schedule", key[1]) for key, row in sorted(self.items()) if row.pin == package.pin]
 
     def reset_after_recovery(self, now: float) -> None:
-        """Flag all triggers as in doubt after a restore, because their positions were rolled back too."""
+        """Flag the triggers whose positions were rolled back, because they would read messages a second time.
+
+        The others resume with the cluster. Before feature level 21, the cluster is not paused, so all are flagged.
+        """
         for key, row in list(self.items()):
-            self[key] = replace(row, is_in_doubt=True)
+            if row.has_positions or self._state.level < LEVEL_0_24:
+                self[key] = replace(row, is_in_doubt=True)
 
 
 class PartitionRows(PerScheduleRows[PartitionKey, TriggerPartition]):
