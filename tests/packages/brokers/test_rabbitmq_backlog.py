@@ -6,6 +6,7 @@ The queues take deliveries back after one second instead of 30 minutes, and have
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 
 import pytest
 
@@ -67,6 +68,16 @@ def pause_and_resume(client, name, state):
         client.schedules.resume(name)
 
 
+@contextmanager
+def one_at_a_time(client):
+    """Hold the triggers back while any execution is live."""
+    client.access.set_quota("default", executions_live_max=1)
+    try:
+        yield
+    finally:
+        client.access.set_quota("default", executions_live_max=None)
+
+
 def results(client, name):
     """Return the results of all executions in the order of their starts."""
     ids, cursor = [], None
@@ -97,7 +108,6 @@ def test_a_queue_that_needs_its_consumer_survives_backpressure(server, cluster, 
     }.get(kind)
     work = {"id": "work", "type": "delay", "data": {"duration": "{{ inputs.n == 1 ? '11s' : '1ms' }}"}}
     workflow = SLOW_AT_FIRST | {"nodes": [work, *ECHO["nodes"]]}
-    workflow["policy"] = {"concurrency": {"max": 1, "on_full": "reject"}}
 
     async def run(client):
         async with server.channel() as channel:
@@ -113,10 +123,43 @@ def test_a_queue_that_needs_its_consumer_survives_backpressure(server, cluster, 
                 await asyncio.to_thread(wait_for, client, kind, messages=min(number + 1, 2))
             await asyncio.to_thread(wait_for, client, kind, messages=6)
 
-    with cluster.client() as client:
+    with cluster.client() as client, one_at_a_time(client):
         client.register_workflow(workflow, workflow_id=kind)
         asyncio.run(run(client))
         assert results(client, kind) == list(range(6))
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_queue_does_not_expire_while_a_restarted_trigger_waits(server, cluster, kind):
+    name = f"idle-{kind}"
+    work = {"id": "work", "type": "delay", "data": {"duration": "{{ inputs.n == 0 ? '20s' : '1ms' }}"}}
+    with cluster.client() as client, one_at_a_time(client):
+        client.register_workflow(SLOW_AT_FIRST | {"nodes": [work, *ECHO["nodes"]]}, workflow_id=name)
+        asyncio.run(server.create(name, kind, **{"x-expires": 8000}))
+        asyncio.run(server.send(name, [b"0"]))
+        client.schedules.put(name, schedule(name))
+        wait_for(client, name, messages=1)
+        asyncio.run(server.send(name, [b"%d" % each for each in range(1, 5)]))
+        wait_for(client, name, state="held_back", messages=1)
+        client.schedules.put(name, schedule(name) | {"priority": 6})  # This restarts the reader.
+        wait_for(client, name, messages=5, warnings=())
+        assert results(client, name) == list(range(5))
+
+
+def test_restarts_lose_no_message_whose_key_the_workflow_rejects(server, cluster):
+    policy = {"concurrency": {"key": "'all'", "max": 1, "on_full": "reject"}}
+    work = {"id": "work", "type": "delay", "data": {"duration": "{{ inputs.n == 0 ? '12s' : '1ms' }}"}}
+    workflow = SLOW_AT_FIRST | {"nodes": [work, *ECHO["nodes"]], "policy": policy}
+    fill(server, "keyed", 1)
+    with cluster.client() as client:
+        client.register_workflow(workflow, workflow_id="keyed")
+        client.schedules.put("keyed", schedule("keyed") | {"concurrency": {"max": 10}})
+        wait_for(client, "keyed", messages=1)
+        asyncio.run(server.send("keyed", [b"1", b"2"]))
+        wait_for(client, "keyed", messages=3)
+        assert client.schedules.get("keyed").waiting == 2
+        pause_and_resume(client, "keyed", "reading")
+        assert results(client, "keyed") == [0, 1, 2]
 
 
 def test_a_denied_start_with_pauses_and_a_restart_loses_no_message(server, cluster):
