@@ -92,6 +92,7 @@ class Cleanup:
     skipped: tuple[CleanupStep, ...]  # the steps whose compensations a termination has skipped
     finally_status: str = field(metadata=json_key("finally"))
     can_retry: bool = False
+    truncated: bool = False  # whether a list omits the steps after its first 100
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import Command, json_option, node_option, option_group
 from cli.common.time_options import period_option, to_day
 from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
+from cli.ui.paging import note_truncated
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
 
@@ -194,6 +195,8 @@ def _warn_of_missing_data(found: Json) -> None:
         note(one_line(f"no price, so counted as 0: nodes with {abbreviate_list(nodes or classes)}"))
     if meters := [f"{each['name']} ({each['units']:,.10g})" for each in unpriced["meters"]]:
         note(one_line(f"no price, so counted as 0: the meter {abbreviate_list(meters)}"))
+    if unpriced.get("truncated"):
+        note_truncated("other usage may have no price either; set these prices, and run the report again")
 
 
 def _labels_text(labels: Mapping[str, str]) -> str:

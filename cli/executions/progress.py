@@ -118,6 +118,8 @@ def finish(
         print_execution(execution, count=count)
         for text in refusals[:_REFUSALS_SHOWN]:
             click.echo(f"refused   {one_line(text)}")
+        if len(refusals) > _REFUSALS_SHOWN:
+            click.echo(f"refused   {len(refusals) - _REFUSALS_SHOWN} more")
         if refusals:
             note(f"for details and remedies: thaiyyal-node why {execution.id}")
         if count is not None:  # It ran on a node, so `get` can fetch its files.

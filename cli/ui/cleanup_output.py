@@ -30,6 +30,8 @@ def cleanup_lines(execution: Execution) -> Iterator[str]:
     for failure in cleanup.failures[:_SHOWN_MAX]:
         state = f"dead letter {failure.dead_letter}" if failure.dead_letter else "given up"
         yield f"failed    cleanup {_names([failure])} ({state}): {failure.error.message if failure.error else ''}"
+    if (more := len(cleanup.failures) - _SHOWN_MAX) > 0:
+        yield f"failed    {'at least ' * cleanup.truncated}{more} more"
     if cleanup.skipped:
         yield f"skipped   the compensation of {_names(cleanup.skipped, cleanup.remaining)}"
 
@@ -54,6 +56,8 @@ def cleanup_event_text(event: Event) -> str:
             return "a person must resolve the in-doubt writes"
         case "cleanup_skipped":
             steps = [f"compensation of {step}" for step in detail["steps"][:_SHOWN_MAX]]
+            if (more := len(detail["steps"]) - len(steps)) > 0:
+                steps.append(f"{more} more")
             return ", ".join(steps + ["finally steps"] * detail["has_finally"])
         case "write_resolved":
             reason = f": {detail['reason']}" if "reason" in detail else ""

@@ -191,6 +191,7 @@ class CleanupView(Struct, frozen=True, kw_only=True, array_like=True):
     skipped: list[StepPlace]
     finally_status: str
     can_retry: bool
+    truncated: bool = False  # whether a list omits steps
 
 
 class SignalView(Struct, frozen=True, array_like=True):

@@ -116,6 +116,7 @@ export interface Cleanup {
   skipped: StepPlace[]
   finally: "none" | "pending" | "running" | "completed" | "failed" | "skipped"
   can_retry: boolean
+  truncated?: boolean
 }
 
 export interface Execution extends Omit<ExecutionSummary, "error_message"> {

@@ -199,6 +199,7 @@ def cleanup_object(cleanup: CleanupView) -> dict[str, Any]:
         "skipped": [asdict(each) for each in cleanup.skipped],
         "finally": cleanup.finally_status,
         "can_retry": cleanup.can_retry,
+        "truncated": cleanup.truncated,
     }
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from node.api.openapi.schema import COUNT
 from node.api.shared.partitions import UnavailablePartitions
 from node.coordinator.interface.views import QueueDemand, WaitingByRegion
-from node.features.queues.pool_demand import PoolDemand
+from node.features.queues.pool_demand import PoolDemand, needs_max
 from node.json_fields import (
     Convert,
     Count,
@@ -112,6 +112,9 @@ class AutoscaleWork(Struct, frozen=True):
 
     needs: list[TaskGroup]
     nodes: list[NodeCapacity]
+    truncated: Annotated[
+        bool, Doc("Whether `needs` has reached its limit, so that small groups may be omitted.")
+    ]
     unavailable_partitions: UnavailablePartitions = ()
 
     @classmethod
@@ -123,5 +126,6 @@ class AutoscaleWork(Struct, frozen=True):
                 from_fields(NodeCapacity, each, region=site_of(each.labels).region)
                 for each in found.capacities
             ],
+            len(found.needs) >= needs_max,
             unavailable_partitions,
         )

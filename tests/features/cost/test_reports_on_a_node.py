@@ -119,7 +119,12 @@ def test_every_grouping_has_exactly_the_same_total(served):
         "untagged",
         "idle",
     ]
-    assert first["unpriced"] == {"nodes": [], "classes": [], "meters": [{"name": "stamps", "units": 2}]}
+    assert first["unpriced"] == {
+        "nodes": [],
+        "classes": [],
+        "meters": [{"name": "stamps", "units": 2}],
+        "truncated": False,
+    }
 
 
 def test_a_tenant_sees_its_own_lines_as_policies_allow_but_no_idle_cost_or_prices(served):

@@ -66,9 +66,10 @@ def cleanup_view(x: Execution, saga: Saga, plan: ControlPlan) -> CleanupView | N
     running = None if x.status else saga.running
     remaining = len(saga.due) + len(saga.stopping) + (len(saga.pending) if is_needed else 0)
     remaining += saga.running is not None and saga.running_key not in saga.stopping
-    dead = list(islice(_dead_letters(x, saga, plan), CLEANUP_LISTED_MAX))
+    dead = list(islice(_dead_letters(x, saga, plan), CLEANUP_LISTED_MAX + 1))
     blocking = blocking_writes(x, Program(plan)) if saga.waits_for == PERSON else ()
-    skipped = islice(saga.entries(), CLEANUP_LISTED_MAX) if x.status == "terminated" else ()
+    in_doubt = [StepPlace(write.step, write.path) for _, write in islice(blocking, CLEANUP_LISTED_MAX + 1)]
+    skipped = list(islice(saga.entries(), CLEANUP_LISTED_MAX + 1)) if x.status == "terminated" else []
     given_up = [
         CleanupFailure(each.step or each.error.node or "", each.path, each.error) for each in saga.failures
     ]
@@ -78,11 +79,12 @@ def cleanup_view(x: Execution, saga: Saga, plan: ControlPlan) -> CleanupView | N
         compensated=saga.completed,
         remaining=remaining,
         running=RunningCompensation(running.step, running.path, running.child or None) if running else None,
-        in_doubt=[StepPlace(write.step, write.path) for _, write in islice(blocking, CLEANUP_LISTED_MAX)],
+        in_doubt=in_doubt[:CLEANUP_LISTED_MAX],
         failures=(dead + given_up)[:CLEANUP_LISTED_MAX],
-        skipped=[StepPlace(entry.step, entry.path) for entry in skipped],
+        skipped=[StepPlace(entry.step, entry.path) for entry in skipped[:CLEANUP_LISTED_MAX]],
         finally_status=_finally_status(x, saga, plan, has_dead_letter=bool(dead)),
         can_retry=x.status == "failed" and not saga.is_compensated,
+        truncated=max(len(in_doubt), len(dead) + len(given_up), len(skipped)) > CLEANUP_LISTED_MAX,
     )
 
 

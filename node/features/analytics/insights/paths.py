@@ -27,7 +27,6 @@ variants_bytes_max: Final = limits.answer_bytes_max // 2
 paired_steps_max: Final = 200
 """The number of most frequent steps that are paired, which gives at most 19,900 pairs."""
 follows_max: Final = 10_000
-versions_max: Final = 100
 executions_exact_max: Final = 8_000_000
 """Above this many executions, quantiles are approximate. Exact ones need all durations in memory."""
 
@@ -113,7 +112,7 @@ def find_paths(tables: AnalyticsViews, scope: InsightScope, limit: int) -> PathR
     follows = _follows(tables) if scope.is_log else []
     return PathReport(
         executions,
-        versions[:versions_max],
+        versions,
         variants,
         RareVariants(*rare),
         steps[:steps_max],

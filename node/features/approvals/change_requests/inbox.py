@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from node.api.call import Call
 from node.api.responses.problems import invalid_query
@@ -25,7 +25,7 @@ from node.features.approvals.change_requests.render import (
 _Number = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
-class _Cursor(Struct, frozen=True, array_like=True):
+class _Cursor(NamedTuple):
     """The last item that was returned from each list, or None for a list that has ended."""
 
     request: _Number | None = None

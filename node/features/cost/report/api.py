@@ -33,7 +33,14 @@ from node.features.cost.report import focus
 from node.features.cost.report.aggregation import CostGrouping, CostReportLine, allocate_cost
 from node.features.cost.report.analytics_queries import SplitCharges
 from node.features.cost.report.partitions import merge_bill_lines, merge_reports
-from node.features.cost.report.queries import CostReport, CostScope, GetCost, GetCostLines, GetCostPeriod
+from node.features.cost.report.queries import (
+    CostReport,
+    CostScope,
+    GetCost,
+    GetCostLines,
+    GetCostPeriod,
+    unpriced_max,
+)
 from node.features.cost.report.responses import (
     CostLine,
     CostReportResponse,
@@ -306,4 +313,5 @@ def _unpriced(report: CostReport) -> UnpricedUsage:
         for labels, seconds in report.unpriced_nodes
     ]
     meters = [UnpricedMeter(name=name, units=units) for name, units in report.unpriced_meters]
-    return UnpricedUsage(nodes=nodes, classes=report.unpriced_kinds, meters=meters)
+    is_full = max(len(nodes), len(report.unpriced_kinds), len(meters)) >= unpriced_max
+    return UnpricedUsage(nodes=nodes, classes=report.unpriced_kinds, meters=meters, truncated=is_full)

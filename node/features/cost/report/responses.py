@@ -79,6 +79,9 @@ class UnpricedUsage(Struct, frozen=True, kw_only=True):
     ]
     classes: Annotated[list[str], Doc("The node classes in this report that include nodes without a price.")]
     meters: Annotated[list[UnpricedMeter], Doc("The meters that have no price.")]
+    truncated: Annotated[
+        bool, Doc("Whether a list has reached its limit of 100 entries, so that there may be more.")
+    ]
 
 
 @schema_name("CostReport")

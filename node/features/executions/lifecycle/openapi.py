@@ -169,6 +169,10 @@ SCHEMAS: Final[dict[str, Json]] = {
                     "type": "boolean",
                     "description": "True if it failed, and was not compensated.",
                 },
+                "truncated": {
+                    "type": "boolean",
+                    "description": "Whether a list omits the steps after its first 100.",
+                },
             }
         ),
         "description": "The state of the compensations and `finally` steps. Absent if there are none.",

@@ -60,6 +60,7 @@ class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
     is_sample: Annotated[
         bool, Doc("True if there were too many executions, so that only the newest were counted.")
     ] = False
+    truncated: Annotated[bool, Doc("Whether `workflows` omits those with the fewest executions.")] = False
 
 
 GroupBy = Literal["workflow", "tenant", "day"]
@@ -136,6 +137,7 @@ def compute_statistics(
             _workflow_statistics(name, status_counts[name], sorted(durations_s[name])) for name in busiest
         ],
         is_sample=is_sample,
+        truncated=len(status_counts) > len(busiest),
     )
 
 

@@ -56,7 +56,11 @@ def test_only_events_inside_the_window_count_in_their_bucket():
         ExecutionTiming("w", "failed", created_at=115.0, finished_at=120.0),  # at the very end
         ExecutionTiming("v", "cancelled", created_at=101.0, finished_at=102.0),
     ]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.features.executions.statistics.summary.WORKFLOWS_MAX", 0)
+        assert compute_statistics(executions, since=100.0, window_s=20.0, parts=2, is_sample=False).truncated
     found = compute_statistics(executions, since=100.0, window_s=20.0, parts=2, is_sample=False)
+    assert not found.truncated
     assert (found.accepted, found.completed, found.failed) == ([1, 2], [1, 0], [0, 1])
     assert [
         (one.workflow_id, one.completed, one.failed, one.others, one.p50_s) for one in found.workflows

@@ -57,6 +57,16 @@ def test_an_execution_that_fails_before_any_write_can_be_retried(driver):
     assert shown(driver)["cleanup"]["can_retry"]
 
 
+def test_a_list_of_skipped_compensations_says_that_it_is_cut_off(driver, monkeypatch):
+    driver.start(trip())
+    driver.run(until=["pay"])
+    driver.apply(c.Terminate(ROOT, "ann", "", ""))
+    for limit, is_truncated in ((2, False), (1, True)):
+        monkeypatch.setattr("node.coordinator.leader.reads.cleanup_views.CLEANUP_LISTED_MAX", limit)
+        cleanup = shown(driver)["cleanup"]
+        assert (len(cleanup["skipped"]), cleanup["truncated"]) == (limit, is_truncated)
+
+
 def test_a_failed_compensation_is_listed_before_and_after_its_purge(driver):
     driver.start(trip())
     driver.run(until=["pay"])

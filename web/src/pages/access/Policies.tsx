@@ -269,7 +269,11 @@ function DryRunResult({
         {callersWithoutGroups > 0 &&
           `The groups of ${pluralize(callersWithoutGroups, "caller")} are unknown, so the test assumed no groups.`}
       </p>
-      {total > changes.length && <p className="hint">Only the first {count(changes.length)} of {count(total)} rows are shown and counted.</p>}
+      {total > changes.length && (
+        <p className="hint">
+          Only the first {count(changes.length)} of {count(total)} rows are shown and counted.
+        </p>
+      )}
       {changes.length > 0 && (
         <table className="plain">
           <thead>

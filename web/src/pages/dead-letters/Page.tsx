@@ -138,9 +138,12 @@ function DeadLettersPage() {
     onView,
     reload,
   } = useRows(`/v1/dead-letters${text && `?${text}`}`, DEAD_LETTERS, { by })
-  const { data: grouped } = useQuery<{ groups: Group[]; groups_total: number; dead_letters: number }>("/v1/dead-letters:groups", {
-    by,
-  })
+  const { data: grouped } = useQuery<{ groups: Group[]; groups_total: number; dead_letters: number }>(
+    "/v1/dead-letters:groups",
+    {
+      by,
+    },
+  )
   const now = useNow(5000)
   const [bulkAction, setBulkAction] = useState<"redrive" | "purge">()
   /** Return a row's error message, including any values that were revealed in the panel. */

@@ -102,6 +102,7 @@ export function CleanupStatus({ execution, onChoose, onDone }: CleanupProps) {
         )}
       </>
     )),
+    cleanup.truncated && "Only the first 100 steps of each kind are listed.",
     ...in_doubt.map((write) => (
       <>
         {link(write)} is in doubt: it may have taken effect. The execution waits until you resolve it.{" "}
