@@ -17,7 +17,6 @@ ARGUMENTS = {
     "cluster regions drill": ["eu"],
     "cluster remove": ["NODE"],
     "cluster revoke": ["NODE"],
-    "privacy erase": ["ann@example.org", "--why", "her request"],
     "tenants recover": ["shop"],
     "workflows delete": ["order"],
 }
@@ -35,6 +34,7 @@ TESTED_IN = {
     "executions retry": "features/dead_letters/test_write_advice.py",
     "executions skip": "features/dead_letters/test_consent.py",
     "privacy classes set": "features/privacy/erasure/test_node.py",
+    "privacy erase": "features/privacy/erasure/test_node.py",
     "schedules backfills create": "features/triggers",
     "schedules run": "features/dead_letters/test_consent.py",
     "templates publish": "features/templates/test_publishing.py",
@@ -77,9 +77,7 @@ def test_a_command_refuses_without_yes_if_it_cannot_ask(tenant, monkeypatch, pat
     node_id, call = tenant.node.request("GET", "/v1/cluster")["answered_by"], ClusterConnection.call
 
     async def read_only(self, method, route, *arguments, **options):
-        assert method == "GET" or (options.get("body") or {}).get("dry_run"), (
-            f"{method} {route} lacks consent"
-        )
+        assert method == "GET", f"{method} {route} lacks consent"
         return await call(self, method, route, *arguments, **options)
 
     monkeypatch.setattr(ClusterConnection, "call", read_only)

@@ -73,6 +73,7 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     eventually(lambda: "live: 3 " in data(f"erase {ann} --dry-run"), what="the child")
     check(admin, admin.post("/v1/data/erasures", subject=ann, dry_run=True), "ErasurePreview")
     assert "data_shared" in data(f"erase {ann} --why request", 4)
+    assert "add --yes" in data(f"erase {ann} --why request --shared", 2)
 
     done = json.loads(data(f"erase {ann.upper()} --why request --now --shared --json --yes"))
     assert (done["status"], done["erased"]["executions"], done["erased"]["items"]) == ("done", 4, 1)
