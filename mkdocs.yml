@@ -238,6 +238,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/project.md
           - reference/package-indexes.md
           - reference/git.md
+          - reference/deleting.md
           - reference/template-format.md
           - reference/importers.md
       - Triggers, approvals and integrations:

@@ -16,11 +16,12 @@ import click
 from cli.common import exits
 from cli.common.files import file_bytes_max, read_bytes
 from cli.project.layout import Project
+from cli.workflows.folder_plan import ProjectIdentity
 from node.language.loading.source import SourceInvalid, decode_text
 
 TomlPath = tuple[str | int, ...]
 
-_KEYS: Final = ("name", "integrations", "connections", "budgets", "dev")
+_KEYS: Final = ("name", "id", "integrations", "connections", "budgets", "dev")
 _BUDGET_KEYS: Final = ("workflow", "day", "month", "warn", "notify", "then", "except_priority")
 _KEY_PART: Final = r"""[\w-]+|"[^"]*"|'[^']*'"""
 _KEY: Final = rf"(?:{_KEY_PART})(?:\s*\.\s*(?:{_KEY_PART}))*"
@@ -50,10 +51,14 @@ class DeclaredBudget:
 
 @dataclass(slots=True)
 class ProjectConfig:
-    """The valid parts of a `thaiyyal.toml`. `problems` describes the others. `name` is "" if it is unknown."""
+    """The valid parts of a `thaiyyal.toml`. `problems` describes the others. `name` is "" if it is unknown.
+
+    `identity` is None if the file has neither `id` nor `name`, because the folder's name differs between checkouts.
+    """
 
     file: str
     name: str = ""
+    identity: ProjectIdentity | None = None
     integrations: list[str] = field(default_factory=list)
     connections: dict[str, DeclaredConnection] = field(default_factory=dict)
     budgets: list[DeclaredBudget] = field(default_factory=list)
@@ -94,6 +99,11 @@ def read_config(project: Project) -> ProjectConfig:
         config.name = name
     else:
         config.reject(("name",), 'must be a string of 1 to 100 characters, such as "shop"')
+    id = document.get("id", config.name if "name" in document else "")
+    if "id" in document and not (isinstance(id, str) and 0 < len(id) <= 100):
+        config.reject(("id",), 'must be a string of 1 to 100 characters, such as "shop-4f2a9c1e"')
+    elif id:
+        config.identity = ProjectIdentity(id, config.name if "name" in document else id)
     if _is_list_of(str, integrations := document.get("integrations", [])):
         config.integrations = integrations
     else:

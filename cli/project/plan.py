@@ -1,7 +1,6 @@
 """Plans the changes that make a cluster match a project. This module only reads; each item has its own `send`.
 
-Only `--prune` deletes anything: workflows that have no file, and old versions of the steps.
-Any other resource that has no file stays as it is.
+Only `--prune` deletes anything: the resources that the project owns but has no file for, and old versions of the steps.
 """
 
 from __future__ import annotations
@@ -20,6 +19,8 @@ from cli.project.files import ProjectFiles, ResourceFile, RulesFile, ScheduleCon
 from cli.project.packages import ProjectPackages
 from cli.ui.output import abbreviate_list, value_text
 from cli.workflows.definition_files import payload_tree
+from cli.workflows.folder_deletions import plan_deletions
+from cli.workflows.folder_owners import ResourceOwners
 from cli.workflows.folder_plan import (
     FolderSyncOptions,
     ResourceItem,
@@ -58,12 +59,21 @@ _SECRET_IN_PYTHON: Final = re.compile(rb"""^[^#\n]*?\.a?secret\(\s*["'](\w+)["']
 
 async def plan_project(client: Client, files: ProjectFiles, options: FolderSyncOptions) -> SyncPlan:
     """Plan the valid files. The problems of the others are added to `files`."""
-    return await _ProjectPlanner(client, files, options).make(options)
+    owners = await ResourceOwners.load(client, options)
+    plan = await _ProjectPlanner(client, files, options, owners).make(options)
+    owners.review(plan)
+    await plan_deletions(client, plan, options)
+    return plan
 
 
 class _ProjectPlanner:
-    def __init__(self, client: Client, files: ProjectFiles, options: FolderSyncOptions) -> None:
+    def __init__(
+        self, client: Client, files: ProjectFiles, options: FolderSyncOptions, owners: ResourceOwners
+    ) -> None:
         self._client = client
+        self._owners = owners
+        self._prunes = options.prune
+        self._spare: list[str] = []  # the titles of own resources that have no file, and stay
         self._files = files
         self._config = files.config
         self._packages = ProjectPackages(client, files, prunes=options.prune or options.is_dev)
@@ -80,7 +90,7 @@ class _ProjectPlanner:
         await self._plan_calendars()
         is_project = self._files.is_project
         plan.workflows = await plan_valid_workflows(
-            packages, self._files.workflows, options._replace(prune=options.prune and is_project)
+            packages, self._files.workflows, options, self._owners.own("workflow")
         )
         plan.workflows = [item for item in plan.workflows if item.file or is_project]
         for item in plan.workflows:
@@ -92,8 +102,28 @@ class _ProjectPlanner:
         if self._files.rules is not None:
             await self._plan_rules(self._files.rules)
         await self._plan_budgets()
-        plan.after += packages.cleanup
+        plan.surplus += packages.cleanup
+        if self._spare:
+            plan.notes.append(
+                f"these have no file, and stay active: {abbreviate_list(self._spare)}; --prune deletes them"
+            )
         return plan
+
+    def _plan_deletion(self, kind: str, name: str, delete: Callable[[bool], Awaitable[object]]) -> None:
+        """Plan to delete a resource that has no file, if the project owns it. `delete` takes `force`."""
+        item = ResourceItem(kind, name, self._config.file, "surplus")
+        if item.resource is None or name not in self._owners.own(item.resource[0]):
+            return
+
+        async def send() -> list[str]:
+            await delete(item.is_forced)
+            return [f"{item.title}: deleted"]
+
+        item.send = send
+        if self._prunes:
+            self._plan.surplus.append(item)
+        else:
+            self._spare.append(item.title)
 
     def _reject(self, title: str, problems: Sequence[str]) -> bool:
         """Record the problems of a resource, and return whether there are any."""
@@ -139,12 +169,17 @@ class _ProjectPlanner:
     async def _plan_connections(self, options: FolderSyncOptions) -> None:
         declared = self._config.connections
         has_triggers = any(file.content.definition.subscription for file in self._files.schedules.values())
-        found = await self._client.connections.list() if declared or has_triggers else ()
-        existing = {each.name: each for each in found}
+        is_needed = declared or has_triggers or self._owners.own("connection")
+        existing = {each.name: each for each in (await self._client.connections.list() if is_needed else ())}
+        for name in sorted(existing.keys() - declared.keys()):
+            self._plan_deletion("connection", name, partial(self._delete_connection, name))
         self._connection_types = {name: each.type for name, each in existing.items()}
         for name, connection in declared.items():
             self._connection_types[name] = connection.type
             await self._plan_connection(name, connection, existing.get(name), options)
+
+    async def _delete_connection(self, name: str, force: bool) -> None:
+        await self._client.connections.remove(name, force=force)
 
     async def _plan_connection(
         self,
@@ -235,8 +270,10 @@ class _ProjectPlanner:
     async def _plan_calendars(self) -> None:
         files = self._files
         is_used = any(file.content.definition.body.calendar for file in files.schedules.values())
-        found = await self._client.calendars.list() if files.calendars or is_used else ()
-        existing = {each.name: each for each in found}
+        is_needed = files.calendars or is_used or self._owners.own("calendar")
+        existing = {each.name: each for each in (await self._client.calendars.list() if is_needed else ())}
+        for name in sorted(existing.keys() - files.calendars.keys()):
+            self._plan_deletion("calendar", name, partial(self._delete_calendar, name))
         self._calendars = {*existing, *files.calendars}
         for name, file in files.calendars.items():
             item, old = ResourceItem("calendar", name, str(file.path)), existing.get(name)
@@ -249,15 +286,20 @@ class _ProjectPlanner:
                     item, _by_closure(old.definition) if old else None, _by_closure(file.content), send
                 )
 
+    async def _delete_calendar(self, name: str, force: bool) -> None:
+        await self._client.calendars.delete(name)
+
+    async def _delete_schedule(self, name: str, force: bool) -> None:
+        await self._client.schedules.delete(name, force=force)
+
     async def _plan_schedules(self, options: FolderSyncOptions) -> None:
         files = self._files.schedules
-        if (
-            not files
-            and not self._files.project.schedules.is_dir()
-            and not self._files.project.webhooks.is_dir()
-        ):
+        if not files and not self._owners.own("schedule"):
             return
         existing = {each.name: each async for each in iterate_pages(self._client.schedules.list)}
+        for name in self._without_file(existing):
+            kind = "webhook" if "hook" in existing[name].definition["when"] else "schedule"
+            self._plan_deletion(kind, name, partial(self._delete_schedule, name))
         after = {name: file.content.definition.body.after for name, file in files.items()}
         while True:
             try:
@@ -270,11 +312,6 @@ class _ProjectPlanner:
                 del after[names[0]]
         for name in order:
             await self._plan_schedule(name, files[name], existing, options)
-        if spare := self._without_file(existing):
-            self._plan.notes.append(
-                f"schedules without a file stay active: {abbreviate_list(spare)}; "
-                "delete one with: thaiyyal-node schedules delete NAME"
-            )
 
     def _without_file(self, schedules: Mapping[str, Schedule]) -> list[str]:
         files = self._files
@@ -309,10 +346,7 @@ class _ProjectPlanner:
         wanted = _stored_definition(file, old)
         for other in self._without_file(existing) if old is None else ():
             if not (twin := existing[other]).paused and twin.definition == _stored_definition(file, twin):
-                item.needs_force.append(
-                    f"the schedule {other} has the same definition and no file, so {body.workflow} would run twice. "
-                    f"If you renamed the file, first run: thaiyyal-node schedules delete {other}"
-                )
+                self._plan_twin(item, other, body.workflow, existing)
         package = subscription and await self._packages.description_for("triggers", subscription.type)
         has_new_code = bool(
             old
@@ -339,6 +373,22 @@ class _ProjectPlanner:
             problems = await self._input_problems(name, file.content, options)
         if not self._reject(item.title, [file.describe(*each) for each in problems]):
             self._plan.after.append(item)
+
+    def _plan_twin(
+        self, item: ResourceItem, twin: str, workflow: str, existing: Mapping[str, Schedule]
+    ) -> None:
+        """Prevent double runs by a new schedule and its `twin`, which has the same definition and no file."""
+        deleted = next((each for each in self._plan.surplus if each.resource == ("schedule", twin)), None)
+        if deleted and not any(twin in each.definition.get("after", ()) for each in existing.values()):
+            item.replaces = deleted.title
+            return
+        text = f"the schedule {twin} has the same definition and no file, so {workflow} would run twice. "
+        if owner := self._owners.other_owner("schedule", twin):
+            item.needs_force.append(f"{text}It belongs to the project {owner}")
+        else:
+            item.needs_force.append(
+                f"{text}If you renamed the file, first run: thaiyyal-node schedules delete {twin}"
+            )
 
     def _unknown_workflow(self, key: str, id: str) -> Iterator[tuple[str, str]]:
         """Yield a problem if the workflow will not exist after the plan is applied."""
@@ -465,12 +515,19 @@ class _ProjectPlanner:
             )
 
     async def _plan_budgets(self) -> None:
-        if not self._config.budgets:
+        if not self._config.budgets and not self._owners.own("budget"):
             return
         tenant = (await self._client.access.whoami())["tenant"]
         existing = {(each["period"], each["workflow"]): each for each in await self._client.cost.budgets()}
         for budget in self._config.budgets:
             self._plan_budget(tenant, budget, existing.get((budget.period, budget.workflow)))
+        declared = {(budget.period, budget.workflow) for budget in self._config.budgets}
+        for period, workflow in (each for each in existing if each not in declared):
+            name = ":".join(filter(None, (tenant, period, workflow)))
+            self._plan_deletion("budget", name, partial(self._delete_budget, tenant, period, workflow))
+
+    async def _delete_budget(self, tenant: str, period: Any, workflow: str | None, force: bool) -> None:
+        await self._client.cost.delete_budget(tenant, period, workflow=workflow)
 
     def _plan_budget(self, tenant: str, budget: DeclaredBudget, existing: Mapping[str, Any] | None) -> None:
         name = ":".join(filter(None, (tenant, budget.period, budget.workflow)))

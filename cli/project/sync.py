@@ -34,7 +34,10 @@ async def sync_project(client: Client, project: Project) -> list[str]:
 
 async def sync_files(client: Client, files: ProjectFiles) -> list[str]:
     """Apply files that have been read, as `sync_project` does."""
-    plan = await plan_project(client, files, FolderSyncOptions(hold=False, prune=False, is_dev=True))
+    options = FolderSyncOptions(
+        hold=False, prune=False, is_dev=True, project=files.config.identity, takes_ownership=True
+    )
+    plan = await plan_project(client, files, options)
     changes: list[str] = []
     problems = files.problems
     applier = PlanApplier(client, hold=False, reason="", report=changes.append)
@@ -49,6 +52,7 @@ async def sync_files(client: Client, files: ProjectFiles) -> list[str]:
         except (ApiError, exits.Stop) as error:
             problems.append(error.detail if isinstance(error, ApiError) else f"{item.title}: {error.message}")
             applier.blocked.add(item.title)
+    await applier.record_owner(plan, options)
     problems += [describe_missing_secret(*each) for each in plan.missing_secrets.items()]
     return [*changes, *(ProblemLine(one_line(each)) for each in problems)]
 

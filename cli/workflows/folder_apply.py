@@ -9,7 +9,15 @@ from cli.approvals.change_request_output import next_steps_text, print_pending_a
 from cli.common import exits
 from cli.ui.output import abbreviate_list, note, one_line
 from cli.workflows.folder_files import exit_on_problems
-from cli.workflows.folder_plan import FolderSyncItem, PlanItem, ResourceItem, iterate_pages
+from cli.workflows.folder_owners import record_owner
+from cli.workflows.folder_plan import (
+    FolderSyncItem,
+    FolderSyncOptions,
+    PlanItem,
+    ResourceItem,
+    SyncPlan,
+    iterate_pages,
+)
 from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.layout import as_json
 from thaiyyal.client import ApiError, ApprovalRequired, Client, Workflow
@@ -82,9 +90,21 @@ class PlanApplier:
             refusal.detail = one_line(f"{item.file.path if item.file else item.id}: {refusal.detail}")
             raise
 
+    async def record_owner(self, plan: SyncPlan, options: FolderSyncOptions) -> None:
+        """Record the project as the owner of the items that exist now. This can need an approval too."""
+        items = [item for item in plan.unrecorded if item.title not in self.blocked]
+        try:
+            await record_owner(self._client, options, items)
+        except ApprovalRequired as pending:
+            self.blocked.add("project owner")
+            print_pending_approval(pending)
+            note(next_steps_text(pending))
+
     def _is_blocked(self, item: PlanItem) -> bool:
         if isinstance(item, ResourceItem):
-            return bool(self.blocked if item.state == "surplus" else item.needs & self.blocked)
+            return bool(
+                self.blocked if item.state == "surplus" else {*item.needs, item.replaces} & self.blocked
+            )
         if item.file is None:
             return bool(self.blocked)
         callees = {call.workflow_id for call in find_sub_workflow_calls(item.file.tree)}
@@ -128,7 +148,7 @@ class PlanApplier:
         try:
             if _revision_key(await self._client.get_workflow(item.id)) != _revision_key(item.registered):
                 raise exits.Stop(_stale_plan_message(item), exits.NOT_OK)
-            await self._client.delete_workflow(item.id)
+            await self._client.delete_workflow(item.id, force=item.is_forced)
         except ApiError as refusal:
             if refusal.status != 404:
                 raise

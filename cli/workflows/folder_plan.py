@@ -5,11 +5,11 @@ cli/project/plan.py adds the other resources of a project to the plan.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
@@ -33,6 +33,7 @@ from node.language.versions.layout import as_json
 from thaiyyal.client import ApiError, Client, Workflow
 
 T = TypeVar("T")
+_OWNED_KINDS: Final = ("schedule", "calendar", "connection", "budget", "access", "steps")
 SyncState = Literal[
     "unchanged",
     "new",
@@ -48,6 +49,13 @@ SyncAction = Literal["none", "adopt", "register", "delete"]
 """The action that `apply` takes. `adopt` registers the same version again, to record that it came from the file."""
 
 
+class ProjectIdentity(NamedTuple):
+    """The ID under which a project owns resources, and its current name."""
+
+    id: str
+    name: str
+
+
 class FolderSyncOptions(NamedTuple):
     """The options that `plan` and `apply` share."""
 
@@ -56,6 +64,8 @@ class FolderSyncOptions(NamedTuple):
     is_dev: bool = (
         False  # `dev` always deletes old versions of the steps, and follows a project that has moved.
     )
+    project: ProjectIdentity | None = None  # Files without a project own nothing.
+    takes_ownership: bool = False
 
 
 @dataclass(slots=True)
@@ -78,10 +88,17 @@ class FolderSyncItem:
     obstacles: list[str] = field(default_factory=list)
     needs_force: list[str] = field(default_factory=list)
     needs: set[str] = field(default_factory=set)  # the titles of the resources that it uses
+    is_own: bool = False  # The project owns it.
+    is_forced: bool = False  # It is deleted although it is in use.
 
     @property
     def title(self) -> str:
         return self.id
+
+    @property
+    def resource(self) -> tuple[str, str]:
+        """The kind and name under which the cluster records its owner."""
+        return "workflow", self.id
 
     @property
     def differs(self) -> bool:
@@ -94,7 +111,7 @@ class ResourceItem:
     """One resource of a project other than a workflow, such as a schedule.
 
     `send` applies the item, and returns the lines to print. `needs` has the titles of the items that it depends on.
-    `obstacles` and `needs_force` work as in `FolderSyncItem`.
+    `obstacles`, `needs_force` and `is_forced` work as in `FolderSyncItem`.
     """
 
     kind: str
@@ -106,6 +123,14 @@ class ResourceItem:
     obstacles: list[str] = field(default_factory=list)
     needs_force: list[str] = field(default_factory=list)
     needs: set[str] = field(default_factory=set)
+    is_forced: bool = False
+    replaces: str = ""  # the title of the item to delete first
+
+    @property
+    def resource(self) -> tuple[str, str] | None:
+        """The kind and name under which the cluster records its owner, or None if projects share it."""
+        kind = self.kind.replace("webhook", "schedule")
+        return (kind, self.name) if kind in _OWNED_KINDS else None
 
     @property
     def title(self) -> str:
@@ -124,23 +149,39 @@ PlanItem = FolderSyncItem | ResourceItem
 class SyncPlan:
     """A whole plan. A plain folder has only `workflows`. `before` and `after` are in the order of application.
 
+    `surplus` has the resources that `--prune` deletes, and `deletions` orders them together with the deleted workflows.
     `missing_secrets` maps each secret that is not set to a file that uses it. `notes` are remarks for the user.
+    `unrecorded` has the items whose owner `apply` records at the end.
     """
 
     workflows: list[FolderSyncItem] = field(default_factory=list)
     before: list[ResourceItem] = field(default_factory=list)
     after: list[ResourceItem] = field(default_factory=list)
+    surplus: list[ResourceItem] = field(default_factory=list)
+    deletions: list[PlanItem] = field(default_factory=list)
     missing_secrets: dict[str, str] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    unrecorded: list[PlanItem] = field(default_factory=list)
 
     @property
     def items(self) -> list[PlanItem]:
-        return [*self.before, *self.workflows, *self.after]
+        return [*self.before, *self.workflows, *self.after, *self.surplus]
 
     def actions(self) -> list[PlanItem]:
-        """Return the items that `apply` must send, with each one after those that it depends on."""
-        before, after = ([item for item in each if item.differs] for each in (self.before, self.after))
-        return [*before, *_in_apply_order(self.workflows), *after]
+        """Return the items that `apply` must send, in an order that works.
+
+        Deletions follow the changes that stop using them. Old code goes after the workflows that pin it. Adoptions come
+        last, so that they block nothing if they need approval.
+        """
+        found: list[PlanItem] = [item for item in self.before if item.differs]
+        found += _in_apply_order(self.workflows)
+        deletions = {item.title: item for item in self.deletions}
+        for item in self.after:
+            found += [deletions.pop(item.replaces)] if item.replaces in deletions else []
+            found += [item] if item.differs else []
+        found += deletions.values()
+        found += [item for item in self.surplus if item.resource is None]
+        return found + [item for item in self.workflows if item.action == "adopt"]
 
 
 class WorkflowValidator:
@@ -172,10 +213,10 @@ def describe_missing_secret(name: str, file: str) -> str:
 
 
 async def make_plan(
-    client: Client, folder: WorkflowFolder, options: FolderSyncOptions
+    client: Client, folder: WorkflowFolder, options: FolderSyncOptions, own: Collection[str]
 ) -> list[FolderSyncItem]:
     """Return the plan's items, sorted by ID. End the command if a file that would be registered is invalid."""
-    items = await plan_valid_workflows(WorkflowValidator(client), folder, options)
+    items = await plan_valid_workflows(WorkflowValidator(client), folder, options, own)
     exit_on_problems(folder.problems)
     for item in items:
         if item.action == "delete" and code_of((await client.get_workflow(item.id)).payload):
@@ -184,9 +225,15 @@ async def make_plan(
 
 
 async def plan_valid_workflows(
-    validator: WorkflowValidator, folder: WorkflowFolder, options: FolderSyncOptions
+    validator: WorkflowValidator,
+    folder: WorkflowFolder,
+    options: FolderSyncOptions,
+    own: Collection[str] = (),
 ) -> list[FolderSyncItem]:
-    """Return the plan's items, sorted by ID. Invalid files get no item, and are added to the folder's problems."""
+    """Return the plan's items, sorted by ID. Invalid files get no item, and are added to the folder's problems.
+
+    `own` has the IDs of the workflows that the project owns. Only those can be deleted.
+    """
     client = validator.client
     registered = {each.id: each async for each in iterate_pages(client.list_workflows)}
     for id, path in folder.others.items():
@@ -196,14 +243,14 @@ async def plan_valid_workflows(
             )
             folder.invalid.add(id)
     items = [
-        FolderSyncItem(id, folder.files.get(id), registered.get(id))
+        FolderSyncItem(id, folder.files.get(id), registered.get(id), is_own=id in own)
         for id in sorted({*registered, *folder.files} - folder.invalid)
     ]
-    without_file = {item.id.lower(): item.id for item in items if item.file is None}
+    without_file = {item.id.lower(): item for item in items if item.file is None}
     keys = FolderKeys(folder.files)
     for item in items:
         if item.file is None:
-            item.state, item.action = "no_file", "delete" if options.prune else "none"
+            item.state, item.action = "no_file", "delete" if options.prune and item.is_own else "none"
             continue
         if item.registered is None:
             _plan_new(item, item.file, without_file, options)
@@ -223,7 +270,7 @@ async def plan_valid_workflows(
     items = [item for item in items if item.id not in folder.invalid]
     await _find_broken_callers(client, items, options)
     if any(item.action == "delete" for item in items):
-        await _guard_deletions(client, items, folder, options)
+        _guard_deletions(items, folder)
     return items
 
 
@@ -239,10 +286,7 @@ async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]])
 
 
 def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
-    """Return the items that have an action: callees before their callers, then deletions, then adoptions.
-
-    Adoptions come last so that they block nothing if they need approval.
-    """
+    """Return the items to register, with callees before their callers."""
     sent = {item.id: item for item in items if item.action == "register"}
     called = {
         id: sorted({call.workflow_id for call in find_sub_workflow_calls(item.file.tree)} & sent.keys())
@@ -251,16 +295,17 @@ def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
     }
     while True:
         try:
-            order = [sent[id] for id in TopologicalSorter(called).static_order()]
+            return [sent[id] for id in TopologicalSorter(called).static_order()]
         except CycleError as cycle:
             callee, caller = cycle.args[1][:2]
             called[caller].remove(callee)
-        else:
-            return order + [item for action in ("delete", "adopt") for item in items if item.action == action]
 
 
 def _plan_new(
-    item: FolderSyncItem, file: WorkflowFile, without_file: dict[str, str], options: FolderSyncOptions
+    item: FolderSyncItem,
+    file: WorkflowFile,
+    without_file: dict[str, FolderSyncItem],
+    options: FolderSyncOptions,
 ) -> None:
     """Plan a new workflow, and warn if the file may be meant for one whose ID differs only in case.
 
@@ -269,10 +314,10 @@ def _plan_new(
     item.state, item.action = "new", "register"
     if other := without_file.get(item.id.lower()):
         item.detail = (
-            f"if {file.path.name} is meant to be the registered workflow {other}, give it exactly that ID"
+            f"if {file.path.name} is meant to be the registered workflow {other.id}, give it exactly that ID"
         )
-        fate = "be deleted with all its versions" if options.prune else "stay as it is"
-        item.needs_force.append(f"{item.detail}; otherwise {other} would {fate}")
+        fate = "be deleted with all its versions" if options.prune and other.is_own else "stay as it is"
+        item.needs_force.append(f"{item.detail}; otherwise {other.id} would {fate}")
 
 
 def _id_mismatch(item: FolderSyncItem, file: WorkflowFile) -> list[str]:
@@ -425,20 +470,8 @@ async def _find_broken_callers(
             item.needs_force.append(f"it breaks {names}")
 
 
-async def _guard_deletions(
-    client: Client, items: list[FolderSyncItem], folder: WorkflowFolder, options: FolderSyncOptions
-) -> None:
+def _guard_deletions(items: list[FolderSyncItem], folder: WorkflowFolder) -> None:
     """Require `--force` for suspicious deletions, because a deletion permanently removes all versions."""
-    starters: dict[str, list[str]] = {}
-    for who, id in _remaining_calls(items, options):
-        starters.setdefault(id, []).append(who)
-    try:
-        async for schedule in iterate_pages(client.schedules.list):
-            id = str(schedule.definition["workflow"]).partition("@")[0]
-            starters.setdefault(id, []).append(f"schedule {schedule.name}")
-    except ApiError as refusal:
-        if refusal.status != 403:
-            raise
     unread = unread_files(folder.path)
     ids = {file.path: id for id, file in folder.files.items()}
     is_foreign = not any(item.file and item.registered for item in items)
@@ -449,8 +482,6 @@ async def _guard_deletions(
             item.needs_force.append(
                 f"no file in {folder.path} matches a registered workflow; is this the right folder?"
             )
-        if item.id in starters:
-            item.needs_force.append(f"it has no file, but is started by {abbreviate_list(starters[item.id])}")
         if item.id in unread:
             path = unread[item.id]
             reason = (
@@ -463,11 +494,3 @@ async def _guard_deletions(
             item.needs_force.append(
                 f"it has no file, but {item.id}@{item.registered.releasing_version} is being released"
             )
-
-
-def _remaining_calls(items: list[FolderSyncItem], options: FolderSyncOptions) -> Iterator[tuple[str, str]]:
-    for item in items:
-        if item.file is not None:
-            stays = item.tree if options.hold or item.action != "register" else {}
-            for call in (*find_sub_workflow_calls(item.file.tree), *find_sub_workflow_calls(stays)):
-                yield item.id, call.workflow_id

@@ -20,6 +20,7 @@ from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option
 from cli.common.options import Command, json_option, node_option
 from cli.common.read_options import require_strong_reads
+from cli.project.config import read_config
 from cli.project.layout import PROJECT_FILE, Project, find_project
 from cli.ui.hints import with_node
 from cli.ui.output import abbreviate_list, note, one_line, print_json
@@ -39,6 +40,7 @@ from cli.workflows.diff_and_merge import (
     with_packages,
 )
 from cli.workflows.folder_apply import PlanApplier
+from cli.workflows.folder_deletions import plan_deletions
 from cli.workflows.folder_files import (
     exit_on_problems,
     file_names,
@@ -48,10 +50,12 @@ from cli.workflows.folder_files import (
     read_folder,
     source_in,
 )
+from cli.workflows.folder_owners import ResourceOwners
 from cli.workflows.folder_plan import (
     FolderSyncItem,
     FolderSyncOptions,
     PlanItem,
+    ProjectIdentity,
     ResourceItem,
     SyncPlan,
     describe_missing_secret,
@@ -213,6 +217,9 @@ def target_options(command: Command) -> Command:
     for option in (
         on_option,
         click.option(
+            "--take-ownership", is_flag=True, help="Take over the resources that belong to another project."
+        ),
+        click.option(
             "--tenant",
             "tenants",
             metavar="NAME",
@@ -231,7 +238,13 @@ def _plan_options(command: Command) -> Command:
         click.option(
             "--prune",
             is_flag=True,
-            help="Delete the workflows that have no file, and old versions of the code.",
+            help="Delete the project's own resources that have no file, and old versions of its code.",
+        ),
+        click.option(
+            "--project",
+            "project_id",
+            metavar="ID",
+            help="The project that owns the resources. The default is `id` or `name` in thaiyyal.toml.",
         ),
         click.argument(
             "folder", required=False, type=click.Path(exists=True, file_okay=False, path_type=Path)
@@ -249,6 +262,8 @@ def _plan_options(command: Command) -> Command:
 def plan_command(
     folder: Path | None,
     prune: bool,
+    project_id: str | None,
+    take_ownership: bool,
     hold: bool,
     on: dict[str, str],
     tenants: tuple[str, ...],
@@ -258,7 +273,10 @@ def plan_command(
 ) -> None:
     """Print the plan. The help text is in commands/plan.py."""
     project = _project_in(folder)
-    planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
+    options = _sync_options(
+        folder, project, project_id, FolderSyncOptions(hold, prune, takes_ownership=take_ownership)
+    )
+    planner = _read(folder, project, on, options)
     require_strong_reads()
     differs = False
     with _TenantOutput(tenants, as_json=as_json) as output:
@@ -284,7 +302,8 @@ def plan_command(
 @click.option(
     "--force",
     is_flag=True,
-    help="Apply even if that overwrites a manual change, breaks a caller, deletes a workflow that is in use, "
+    help="Apply even if that overwrites a manual change, breaks a caller, deletes a resource that is in use, "
+    "cancels queued deliveries, "
     "removes an access rule, changes a connection's type or database file, or duplicates a schedule.",
 )
 @reason_option
@@ -294,6 +313,8 @@ def plan_command(
 def apply_command(
     folder: Path | None,
     prune: bool,
+    project_id: str | None,
+    take_ownership: bool,
     hold: bool,
     on: dict[str, str],
     tenants: tuple[str, ...],
@@ -304,12 +325,15 @@ def apply_command(
 ) -> None:
     """Apply the plan. The help text is in commands/apply.py."""
     project = _project_in(folder)
-    planner = _read(folder, project, on, FolderSyncOptions(hold, prune))
+    options = _sync_options(
+        folder, project, project_id, FolderSyncOptions(hold, prune, takes_ownership=take_ownership)
+    )
+    planner = _read(folder, project, on, options)
     apply_plan(
         planner,
         addresses,
         tenants,
-        hold=hold,
+        options=options,
         force=force,
         reason=reason,
         as_json=as_json,
@@ -322,7 +346,7 @@ def apply_plan(
     addresses: list[str],
     tenants: tuple[str, ...],
     *,
-    hold: bool,
+    options: FolderSyncOptions,
     force: bool,
     reason: str,
     as_json: bool,
@@ -333,12 +357,16 @@ def apply_plan(
     async def plan_and_apply(client: Client) -> bool:
         await _check_level(client)
         plan = await planner(client)
-        applier = PlanApplier(client, hold=hold, reason=reason, report=_ignore if as_json else click.echo)
+        applier = PlanApplier(
+            client, hold=options.hold, reason=reason, report=_ignore if as_json else click.echo
+        )
         if not as_json:
             _print_plan(plan, is_brief=True)
         try:
             exit_on_problems(list(_blockers(plan, force=force)))
             await applier.apply(plan.actions())
+            if not applier.blocked:
+                await applier.record_owner(plan, options)
         finally:
             if as_json:
                 output.add(_plan_object(plan, applier.result_of, is_project=is_project))
@@ -421,6 +449,32 @@ def _project_in(folder: Path | None) -> Project | None:
     return project if project.config.is_file() and not is_plain else None
 
 
+def _sync_options(
+    folder: Path | None, project: Project | None, id: str | None, options: FolderSyncOptions
+) -> FolderSyncOptions:
+    """Add the identity of the project to the options. The workflows/ folder of a project belongs to that project."""
+    if project is None and folder is not None and is_project_workflows(folder):
+        project = find_project(folder)
+    if id is not None and not 0 < len(id) <= 100:  # An unset shell variable must not select the default.
+        raise click.BadParameter("must have 1 to 100 characters", param_hint="--project")
+    identity = ProjectIdentity(id, id) if id else None
+    if project is not None:
+        config = read_config(project)
+        identity = (
+            ProjectIdentity(id, config.identity.name)
+            if id and config.identity
+            else identity or config.identity
+        )
+        if identity is None and options.prune:
+            exit_on_problems(config.problems)
+    if identity is None and options.prune:
+        how = f'write name = "NAME" in {project.config}' if project else "add --project ID"
+        raise click.UsageError(
+            f"--prune deletes only the resources of one project, and these files belong to none: {how}"
+        )
+    return options._replace(project=identity)
+
+
 def _read(
     path: Path | None, project: Project | None, on: dict[str, str], options: FolderSyncOptions
 ) -> Planner:
@@ -443,7 +497,11 @@ def _read(
         )
 
     async def plan_workflows(client: Client) -> SyncPlan:
-        return SyncPlan(await make_plan(client, folder, options))
+        owners = await ResourceOwners.load(client, options)
+        plan = SyncPlan(await make_plan(client, folder, options, owners.own("workflow")))
+        owners.review(plan)
+        await plan_deletions(client, plan, options)
+        return plan
 
     return plan_workflows
 
@@ -505,7 +563,7 @@ def _print_plan(plan: SyncPlan, *, is_brief: bool = False) -> None:
     note(", ".join(f"{count} {word}" for word, count in counts.items()) or "the project has nothing to apply")
     if adopted := [item.id for item in plan.workflows if item.action == "adopt"]:
         note(f"apply will record that these workflows are managed by their files: {abbreviate_list(adopted)}")
-    if spare := [item.id for item in plan.workflows if not item.file and not item.differs]:
+    if spare := [item.id for item in plan.workflows if item.is_own and not item.file and not item.differs]:
         note(f"registered without a file: {abbreviate_list(spare)}; --prune deletes them")
     for text in plan.notes:
         note(one_line(text))
@@ -526,7 +584,7 @@ def _plan_object(
         fields = ("kind", "name", "location", "state", "changes", "obstacles", "needs_force")
         document["resources"] = [
             {name: getattr(item, name) for name in fields} | result_of(item)
-            for item in (*plan.before, *plan.after)
+            for item in (*plan.before, *plan.after, *plan.surplus)
         ]
         document["missing_secrets"] = list(plan.missing_secrets)
     return document

@@ -263,9 +263,9 @@ class VaultManager(VaultRows):
             VaultPutRequest(tenant, "secret", name, self._wrap(tenant, "secret", name, data), None)
         )
 
-    async def delete_secret(self, tenant: str, name: str) -> None:
-        """Delete a secret. Raises `NotFound`."""
-        await self._delete(tenant, name)
+    async def delete_secret(self, tenant: str, name: str, *, force: bool = False) -> None:
+        """Delete a secret. Raises `NotFound`, or `Conflict` if it is in use and `force` is not set."""
+        await self._delete(tenant, name, force)
 
     async def list_secrets(self, tenant: str) -> list[SecretView]:
         """Return the metadata of the tenant's secrets, sorted by name."""

@@ -53,6 +53,7 @@ class VaultDeleteRequest(Struct, frozen=True, array_like=True):
 
     tenant: str
     name: str
+    force: bool = False
 
 
 class RpcRegistrar(Protocol):
@@ -188,8 +189,8 @@ class VaultRows:
         """Return the tenants that have vault rows."""
         return _decode_tenants(await self._call_leader(TENANTS, b""))
 
-    async def _delete(self, tenant: str, name: str) -> None:
-        await self._call_leader(DELETE, _encode(VaultDeleteRequest(tenant, name)))
+    async def _delete(self, tenant: str, name: str, force: bool) -> None:
+        await self._call_leader(DELETE, _encode(VaultDeleteRequest(tenant, name, force)))
 
     async def _put(self, call: VaultPutRequest) -> None:
         payload = _encode(call)
@@ -228,8 +229,11 @@ class VaultRows:
         return b""
 
     async def _on_delete(self, caller: str, payload: bytes) -> bytes:
-        call = _decode_delete(payload)
-        await self._leading().cluster.delete_secret(call.tenant, call.name)
+        call, leader = _decode_delete(payload), self._leading()
+        await leader.commands.read_barrier()
+        if leader.state.vault.secret_named(call.tenant, call.name) in leader.state.vault.rows:
+            await leader.dependents.check_unused(call.tenant, "secret", call.name, force=call.force)
+        await leader.cluster.delete_secret(call.tenant, call.name)
         return b""
 
     def _leading(self) -> Coordinator:

@@ -21,6 +21,7 @@ from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
 from node.coordinator.leader.admission.starts import StartHandler
 from node.coordinator.leader.cluster_admin import ClusterAdmin
 from node.coordinator.leader.command_log import CommandLog, RaftLog
+from node.coordinator.leader.dependents import DependentFinder
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.operations.approver_checks import ApproverChecks
 from node.coordinator.leader.operations.child_continuation import ChildContinuation
@@ -154,6 +155,9 @@ class Coordinator:
             self.replica, self.stores, leader.scheduler, leader.definition_cleaner
         )
         self.callers = CallerFinder(self.replica, self.authorizer, self.definition_cache)
+        self.dependents = DependentFinder(
+            self.replica, self.commands, self.authorizer, self.definition_cache, self.callers
+        )
         self.workflows = WorkflowRegistry(
             replica=self.replica,
             settings=self.settings,
@@ -162,6 +166,7 @@ class Coordinator:
             definition_cache=self.definition_cache,
             definitions=self.definitions,
             callers=self.callers,
+            dependents=self.dependents,
             signal_cipher=self.signal_cipher,
         )
         self.inline_workflows = InlineWorkflows(

@@ -44,6 +44,8 @@ if TYPE_CHECKING:
         ValueLineage,
     )
 if TYPE_CHECKING:
+    from thaiyyal._blocking.project import SyncProject
+
     from thaiyyal._blocking.access_control import SyncAccess
     from thaiyyal._blocking.access_sso import SyncLogins
     from thaiyyal._blocking.analytics_queries import SyncAnalytics
@@ -97,6 +99,7 @@ class SyncClient(BlockingClient):
         "debugging_breakpoints", "SyncBreakpoints", "breakpoints"
     )
     kv: cached_property[SyncKeyValue] = sync_sub_api("kv", "SyncKeyValue", "kv")
+    projects: cached_property[SyncProject] = sync_sub_api("project", "SyncProject", "projects")
     releases: cached_property[SyncReleases] = sync_sub_api("workflows_releases", "SyncReleases", "releases")
     migrations: cached_property[SyncMigrations] = sync_sub_api(
         "workflows_migrations", "SyncMigrations", "migrations"
@@ -364,13 +367,16 @@ class SyncClient(BlockingClient):
         """
         return self._wait(self._calls.link_secret(name, location))
 
-    def unlink_secret(self, name: str) -> None:
-        """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
-        return self._wait(self._calls.unlink_secret(name))
+    def unlink_secret(self, name: str, *, force: bool = False) -> None:
+        """Remove the link to an external secret. This never deletes a secret that the cluster stores.
 
-    def delete_secret(self, name: str) -> None:
-        """Delete a stored or linked secret."""
-        return self._wait(self._calls.delete_secret(name))
+        Without `force`, the call fails with `conflict` if the secret is in use.
+        """
+        return self._wait(self._calls.unlink_secret(name, force=force))
+
+    def delete_secret(self, name: str, *, force: bool = False) -> None:
+        """Delete a stored or linked secret. Without `force`, this fails with `conflict` if it is in use."""
+        return self._wait(self._calls.delete_secret(name, force=force))
 
     def blockers(self) -> Mapping[str, Any]:
         """List everything that rejects new executions or keeps work from starting: `{"blockers", "truncated"}`."""
@@ -658,9 +664,9 @@ class SyncClient(BlockingClient):
             self._calls.list_workflow_versions(workflow_id, limit=limit, before=before, **options)
         )
 
-    def delete_workflow(self, workflow_id: str) -> None:
-        """Delete a workflow and all of its versions. Running executions continue."""
-        return self._wait(self._calls.delete_workflow(workflow_id))
+    def delete_workflow(self, workflow_id: str, *, force: bool = False) -> None:
+        """Delete a workflow and all of its versions. Without `force`, this fails with `conflict` if it is in use."""
+        return self._wait(self._calls.delete_workflow(workflow_id, force=force))
 
     def validate(
         self,

@@ -8,6 +8,7 @@ from typing import Any, Never
 
 from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
+from thaiyyal._transport.paging import Listing
 from thaiyyal.api.triggers.message_triggers import DryRunStart
 from thaiyyal.api.triggers.schedules import (
     Backfill,
@@ -52,9 +53,12 @@ class SyncSchedules(BlockingCalls):
         """Return a page of schedules sorted by name, each with its next scheduled time, and the next page's cursor."""
         return self._wait(self._calls.list(limit=limit, cursor=cursor))
 
-    def delete(self, name: str) -> None:
-        """Delete a schedule. Its running executions continue, and its queued runs are cancelled."""
-        return self._wait(self._calls.delete(name))
+    def delete(self, name: str, *, force: bool = False) -> None:
+        """Delete a schedule. Its running executions continue, and its queued ones are cancelled.
+
+        Without `force`, the call fails with `conflict` if acknowledged deliveries or events are queued.
+        """
+        return self._wait(self._calls.delete(name, force=force))
 
     def next(
         self,
@@ -64,8 +68,8 @@ class SyncSchedules(BlockingCalls):
         until: TimeInput | None = None,
         limit: int | None = None,
         **options: Never,
-    ) -> tuple[ScheduledTime, ...]:
-        """List the next ten scheduled times, or up to 500 with `until`.
+    ) -> Listing[ScheduledTime]:
+        """List the next ten scheduled times, or up to 500 with `until`. `truncated` is true if more follow.
 
         A date as `until` includes that whole day. `start` may be in the past, but the current definition is always
         used.

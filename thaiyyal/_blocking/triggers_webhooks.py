@@ -31,9 +31,12 @@ class SyncWebhooks(BlockingCalls):
         """Return a page of webhooks sorted by name, and the next page's cursor."""
         return self._wait(self._calls.list(limit=limit, cursor=cursor))
 
-    def delete(self, name: str) -> None:
-        """Delete a webhook. Its running executions continue, and its queued ones are cancelled."""
-        return self._wait(self._calls.delete(name))
+    def delete(self, name: str, *, force: bool = False) -> None:
+        """Delete a webhook. Its running executions continue, and its queued ones are cancelled.
+
+        Without `force`, the call fails with `conflict` if acknowledged deliveries are queued.
+        """
+        return self._wait(self._calls.delete(name, force=force))
 
     def deliveries(self, name: str) -> tuple[WebhookDelivery, ...]:
         """List the last 50 deliveries, newest first."""

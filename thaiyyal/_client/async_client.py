@@ -85,6 +85,7 @@ if TYPE_CHECKING:
     from thaiyyal.api.privacy.classification import ClassificationCalls
     from thaiyyal.api.privacy.erasure import ErasureCalls
     from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls
+    from thaiyyal.api.project import ProjectCalls
     from thaiyyal.api.regions import RegionCalls
     from thaiyyal.api.templates.calls import TemplateCalls
     from thaiyyal.api.templates.catalogues import CatalogueCalls
@@ -115,6 +116,7 @@ class Client:
     dead_letters: cached_property[DeadLetterCalls] = sub_api("dead_letters", "DeadLetterCalls")
     breakpoints: cached_property[BreakpointCalls] = sub_api("debugging.breakpoints", "BreakpointCalls")
     kv: cached_property[KeyValueCalls] = sub_api("kv", "KeyValueCalls")
+    projects: cached_property[ProjectCalls] = sub_api("project", "ProjectCalls")
     releases: cached_property[ReleaseCalls] = sub_api("workflows.releases", "ReleaseCalls")
     migrations: cached_property[MigrationCalls] = sub_api("workflows.migrations", "MigrationCalls")
     connections: cached_property[ConnectionCalls] = sub_api("integrations.connections", "ConnectionCalls")
@@ -430,13 +432,20 @@ class Client:
             "PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": location}
         )
 
-    async def unlink_secret(self, name: str) -> None:
-        """Remove the link to an external secret. This never deletes a secret that the cluster stores."""
-        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}/link")
+    async def unlink_secret(self, name: str, *, force: bool = False) -> None:
+        """Remove the link to an external secret. This never deletes a secret that the cluster stores.
 
-    async def delete_secret(self, name: str) -> None:
-        """Delete a stored or linked secret."""
-        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}")
+        Without `force`, the call fails with `conflict` if the secret is in use.
+        """
+        await self._connection.call(
+            "DELETE", f"/v1/secrets/{_quote_segment(name)}/link", query={"force": "true"} if force else {}
+        )
+
+    async def delete_secret(self, name: str, *, force: bool = False) -> None:
+        """Delete a stored or linked secret. Without `force`, this fails with `conflict` if it is in use."""
+        await self._connection.call(
+            "DELETE", f"/v1/secrets/{_quote_segment(name)}", query={"force": "true"} if force else {}
+        )
 
     async def blockers(self) -> Mapping[str, Any]:
         """List everything that rejects new executions or keeps work from starting: `{"blockers", "truncated"}`."""
@@ -798,9 +807,11 @@ class Client:
         )
         return tuple(parse_workflow(item) for item in response["versions"]), response["next_before"]
 
-    async def delete_workflow(self, workflow_id: str) -> None:
-        """Delete a workflow and all of its versions. Running executions continue."""
-        await self._connection.call("DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}")
+    async def delete_workflow(self, workflow_id: str, *, force: bool = False) -> None:
+        """Delete a workflow and all of its versions. Without `force`, this fails with `conflict` if it is in use."""
+        await self._connection.call(
+            "DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}", query={"force": "true"} if force else {}
+        )
 
     async def validate(
         self,

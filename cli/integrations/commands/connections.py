@@ -205,12 +205,12 @@ def allow_command(
 
 @command.command("delete")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Delete it even if a workflow or schedule uses it.")
+@click.option("--force", is_flag=True, help="Delete it even if it is in use.")
 @change_request_options
 @node_option
 @json_option
 def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
-    """Delete a connection. Steps that use it will fail.
+    """Delete a connection that is not in use.
 
     \b
     Example:

@@ -45,6 +45,7 @@ ORDER = 55
 def command(
     paths: tuple[Path, ...],
     hold: bool,
+    take_ownership: bool,
     on: dict[str, str],
     tenants: tuple[str, ...],
     prune: bool,
@@ -55,7 +56,15 @@ def command(
 ) -> None:
     from cli.project.scripts import read_scripts  # This imports much of the node.
 
-    planner = project_planner(read_scripts(paths, on), FolderSyncOptions(hold, prune))
+    options = FolderSyncOptions(hold, prune, takes_ownership=take_ownership)
+    planner = project_planner(read_scripts(paths, on), options)
     apply_plan(
-        planner, addresses, tenants, hold=hold, force=force, reason=reason, as_json=as_json, is_project=True
+        planner,
+        addresses,
+        tenants,
+        options=options,
+        force=force,
+        reason=reason,
+        as_json=as_json,
+        is_project=True,
     )

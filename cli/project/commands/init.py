@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 import shlex
 from pathlib import Path
 from string import Template
@@ -80,7 +81,7 @@ def _project_files(project: Project) -> dict[Path, str]:
     """Return the text of each file. The project file is last, so that an `init` that failed can be repeated."""
     words = re.findall(r"[a-z0-9]+", os.path.basename(os.path.abspath(project.root)).lower())
     name = "-".join(words).lstrip("0123456789-")[:_NAME_CHARS_MAX].rstrip("-") or "project"
-    values = {"name": name, "prefix": name.replace("-", "_")}
+    values = {"name": name, "id": f"{name}-{secrets.token_hex(4)}", "prefix": name.replace("-", "_")}
     files = {}
     for source in sorted(_TEMPLATE.rglob("*.in"), key=lambda each: (each.stem == PROJECT_FILE, each)):
         path = str(source.relative_to(_TEMPLATE).with_suffix("")).replace("gitignore", ".gitignore")

@@ -82,19 +82,20 @@ def link_command(name: str, place: str, addresses: list[str], as_json: bool) -> 
 
 @command.command("unlink")
 @click.argument("name")
+@click.option("--force", is_flag=True, help="Revoke the secret at once, even if it is in use.")
 @change_request_options
 @node_option
 @json_option
-def unlink_command(name: str, addresses: list[str], as_json: bool) -> None:
+def unlink_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
     """Remove a link to an external secret.
 
-    The value stays in its store. Steps that read the secret will fail.
+    The value stays in its store. A secret that is in use needs --force.
 
     \b
     Example:
       thaiyyal-node secrets unlink refund_db
     """
-    call_node(addresses, lambda client: client.unlink_secret(name))
+    call_node(addresses, lambda client: client.unlink_secret(name, force=force))
     report_result("unlinked", {"unlinked": name}, as_json=as_json)
 
 
@@ -125,15 +126,18 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 
 @command.command("delete")
 @click.argument("name")
+@click.option("--force", is_flag=True, help="Revoke the secret at once, even if it is in use.")
 @change_request_options
 @node_option
 @json_option
-def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
-    """Delete a secret. Steps that read it will fail.
+def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
+    """Delete a secret that is not in use.
+
+    To revoke a leaked secret at once, add --force. Its dependents fail until you set a new value.
 
     \b
     Example:
       thaiyyal-node secrets delete BILLING_TOKEN
     """
-    call_node(addresses, lambda client: client.delete_secret(name))
+    call_node(addresses, lambda client: client.delete_secret(name, force=force))
     report_result("deleted", {"deleted": name}, as_json=as_json)

@@ -553,17 +553,21 @@ def run_command(
 
 @command.command("delete")
 @name_argument
+@click.option(
+    "--force", is_flag=True, help="Delete it even if acknowledged deliveries or events are still queued."
+)
 @change_request_options
 @node_option
 @json_option
-def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
+def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
     """Delete a schedule and its log.
 
-    Running executions continue. Queued runs are cancelled, unless they carry a trigger's message.
+    Running executions continue. Queued runs are cancelled, unless they carry a trigger's message. A schedule
+    with queued deliveries or events needs --force.
 
     \b
     Example:
       thaiyyal-node schedules delete nightly
     """
-    call_with_advice(addresses, lambda client: client.schedules.delete(name))
+    call_with_advice(addresses, lambda client: client.schedules.delete(name, force=force))
     report_result("deleted", {"deleted": name}, as_json=as_json)

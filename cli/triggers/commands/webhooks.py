@@ -445,17 +445,18 @@ def _change(addresses: list[str], name: str, change: Callable[[Client], Awaitabl
 
 @command.command("delete")
 @webhook_argument
+@click.option("--force", is_flag=True, help="Delete it even if acknowledged deliveries are still queued.")
 @change_request_options
 @node_option
 @json_option
-def delete_command(name: str, addresses: list[str], as_json: bool) -> None:
+def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) -> None:
     """Delete a webhook and its deliveries. Its URL stops working.
 
-    Running executions continue, and queued ones are cancelled.
+    Running executions continue. A webhook with queued deliveries needs --force, which cancels them.
 
     \b
     Example:
       thaiyyal-node webhooks delete paid
     """
-    call_with_advice(addresses, lambda client: client.webhooks.delete(name))
+    call_with_advice(addresses, lambda client: client.webhooks.delete(name, force=force))
     report_result("deleted", {"deleted": name}, as_json=as_json)

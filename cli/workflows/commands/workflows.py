@@ -363,24 +363,25 @@ def show_command(
 
 @command.command("delete")
 @click.argument("workflow_id", metavar="ID")
+@click.option("--force", is_flag=True, help="Delete it even if it is in use. Running executions continue.")
 @yes_option
 @change_request_options
 @node_option
 @json_option
-def delete_command(workflow_id: str, yes: bool, addresses: list[str], as_json: bool) -> None:
+def delete_command(workflow_id: str, force: bool, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Delete a workflow with all its versions and labels.
 
-    Its running executions continue.
+    A workflow that a trigger, another workflow or an unfinished execution uses needs --force.
 
     \b
     Example:
       thaiyyal-node workflows delete order --yes
     """
     confirm(
-        f"Delete {one_line(workflow_id)} with all its versions? Schedules and callers that start it will fail.",
+        f"Delete {one_line(workflow_id)} with all its versions?",
         yes,
     )
-    call_node(addresses, lambda client: client.delete_workflow(workflow_id))
+    call_node(addresses, lambda client: client.delete_workflow(workflow_id, force=force))
     report_result(f"{workflow_id} is deleted", {"id": workflow_id, "deleted": True}, as_json=as_json)
 
 

@@ -46,7 +46,6 @@ _ID_HEADERS_BY_SCHEME: Final = {
     "twilio": _TWILIO_ID_HEADERS,
 }
 _DELIVERY_ID_HEADERS: Final = (
-    ("idempotency-key",),
     *_SHOPIFY_ID_HEADERS,
     ("x-atlassian-webhook-identifier",),
     ("x-amz-sns-message-id",),
@@ -64,6 +63,7 @@ class ParsedDelivery(Struct, frozen=True):
 
     id: str | None
     event: dict[str, Value]  # what a workflow sees as `schedule.event`
+    has_idempotency_key: bool = False  # `id` is an `Idempotency-Key`, and not a provider's id for an event
 
 
 def read_delivery(
@@ -88,7 +88,10 @@ def read_delivery(
         "query": parameters,
         "body": content,
     }
-    return ParsedDelivery(_delivery_id(scheme, headers, content), event)
+    id = _delivery_id(scheme, headers, content)
+    if id is None and not isinstance(scheme, str) and (key := headers.get("idempotency-key")):
+        return ParsedDelivery(_bounded_id(key), event, has_idempotency_key=True)
+    return ParsedDelivery(id, event)
 
 
 def _parse_content(body: bytes, content_type: str) -> Value:
@@ -138,11 +141,12 @@ def _delivery_id(scheme: SignatureScheme | None, headers: Mapping[str, str], con
         is_event = isinstance(event.get("id"), str) and isinstance(event.get("source"), str)
         found = [*ids_by_scheme.values(), f"{event['source']} {event['id']}" if is_event else None]
         found += _header_ids(headers, _DELIVERY_ID_HEADERS)
-    for text in found:
-        if text and isinstance(text, str):
-            is_short = len(text) <= delivery_id_chars_max and text.isprintable()
-            return text if is_short else hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()
-    return None
+    return next((_bounded_id(text) for text in found if text and isinstance(text, str)), None)
+
+
+def _bounded_id(text: str) -> str:
+    is_short = len(text) <= delivery_id_chars_max and text.isprintable()
+    return text if is_short else hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()
 
 
 def _header_ids(headers: Mapping[str, str], groups: Iterable[Sequence[str]]) -> list[str]:

@@ -154,14 +154,15 @@ class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
 
 
 class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
-    """Deletes a workflow, or raises `NotFound`."""
+    """Deletes a workflow, or raises `NotFound` or `Conflict`."""
 
     allowed_callers = "any node"
     workflow_id: str
+    force: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         try:
-            await leader.workflows.delete(self.workflow_id)
+            await leader.workflows.delete(self.workflow_id, force=self.force)
         except NotFound:
             if not in_doubt:
                 raise

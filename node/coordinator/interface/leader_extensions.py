@@ -1,5 +1,6 @@
 """The extension points of the leader, and the types and helpers that they use."""
 
+from node.coordinator.leader.dependents import Dependents
 from node.coordinator.leader.operations.fork_planner import (
     ForkPlanner,
     PossibleApproval,

@@ -3,6 +3,7 @@
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.feature_levels import LEVEL, level_not_reached_error
 from node.coordinator.state.limits import DraftLimits
+from node.coordinator.state.references import Reference, check_unreferenced, report_deletion, row_references
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.row_movers import (
     PAGE_KEYS,

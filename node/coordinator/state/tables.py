@@ -28,9 +28,9 @@ from node.coordinator.state.timers import TimerSet
 
 if TYPE_CHECKING:
     from node.coordinator.state.cluster.tenant_homes import TenantHomes
+    from node.coordinator.state.references import Reference
     from node.coordinator.state.resources.packages import PackageCatalog
     from node.language.packages.descriptions import PackageDescription
-    from node.language.versions.calls import SubWorkflowCall
 
 K = TypeVar("K")
 R = TypeVar("R")
@@ -85,8 +85,12 @@ class Rows(dict[K, R]):
         """
         return ()
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """Return the workflows that this tenant's rows start, each with a description of the row."""
+    def references(self, state: Any, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Return the references of a tenant's rows to resources of one kind, such as "workflow" or "secret".
+
+        `name` is the only resource of interest, or None for all. The result may include others. This also runs inside
+        `apply`, so it must be deterministic.
+        """
         return ()
 
     def dependents_of(
@@ -113,8 +117,8 @@ class Rows(dict[K, R]):
         Later changes may have happened, but are lost.
         """
 
-    def workflow_deleted(self, key: str) -> None:
-        """Handle the deletion of the workflow with this `tenants.key_of`. `apply` calls this on feature tables."""
+    def resource_deleted(self, tenant: str, kind: str, name: str) -> None:
+        """Handle the deletion of a resource, such as a workflow. `apply` calls this on feature tables."""
 
     def voter_revoked(self) -> None:
         """Handle the revocation of a voter, whose disk must be treated as compromised. This runs inside `apply`."""

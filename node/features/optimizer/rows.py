@@ -18,7 +18,7 @@ from node.coordinator.interface.resources import ReleaseTerms
 from node.coordinator.interface.statistics import wilson
 from node.coordinator.interface.tables import Rows
 from node.features.optimizer.suggestion import HISTORY_DAYS, PredictedImprovement, RuleFinding
-from node.tenants import name_of
+from node.tenants import key_of, name_of
 
 entries_of_workflow_max: Final = 50
 """The most suggestions, decisions and outcomes that one workflow stores, in total.
@@ -304,9 +304,10 @@ class SuggestionRows(Rows[str, WorkflowSuggestions]):
                 return True
         return False
 
-    def workflow_deleted(self, key: str) -> None:
+    def resource_deleted(self, tenant: str, kind: str, name: str) -> None:
         """Drop the row of a deleted workflow."""
-        self.drop(key)
+        if kind == "workflow":
+            self.drop(key_of(tenant, name))
 
     def check_invariants(self) -> None:
         """Assert that the indexes match the rows, and that each row is consistent."""

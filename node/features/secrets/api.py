@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 
 from node.api.call import Call
 from node.api.requests.bodies import ShortText
+from node.api.requests.query_parameters import BooleanFlag
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
@@ -17,7 +18,7 @@ from node.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.secrets.locations import parse_secret_location, place_chars_max
 from node.features.secrets.partitions import with_other_partitions
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
-from node.json_fields import Count, Envelope, Flattened
+from node.json_fields import Count, Doc, Envelope, Flattened
 
 TAG: Final = "workflows"
 
@@ -40,6 +41,7 @@ class RotateBody(Struct, frozen=True, forbid_unknown_fields=True):
     tenant: ShortText | None = None
 
 
+_Force = Annotated[BooleanFlag, Doc("Revoke the secret at once, even if it is in use.")]
 Secrets = Annotated[list[SecretView], Envelope("Secrets", "secrets")]
 
 
@@ -76,13 +78,13 @@ async def put(call: Call, body: SecretBody) -> Secrets:
     "DELETE /v1/secrets/{name}",
     "deleteSecret",
     Permission.WRITE,
-    problems=(404, 503),
+    problems=(400, 404, 409, 503),
     resource="Secret name",
     row="secrets name",
 )
-async def delete(call: Call) -> Secrets:
-    """Delete a stored or linked secret."""
-    await call.node.vault.delete_secret(callers_tenant(), call.parameters["name"])
+async def delete(call: Call, *, force: _Force = False) -> Secrets:
+    """Delete a stored or linked secret that is not in use."""
+    await call.node.vault.delete_secret(callers_tenant(), call.parameters["name"], force=force)
     return await call.node.vault.list_secrets(callers_tenant())
 
 
@@ -107,14 +109,14 @@ async def link(call: Call, body: LinkBody) -> Secrets:
     "DELETE /v1/secrets/{name}/link",
     "unlinkSecret",
     Permission.WRITE,
-    problems=(404, 409, 503),
+    problems=(400, 404, 409, 503),
     resource="Secret name",
     row="secrets name",
 )
-async def unlink(call: Call) -> Secrets:
+async def unlink(call: Call, *, force: _Force = False) -> Secrets:
     """Remove the link to an external secret. The external store is not changed."""
     _check_level(call)
-    await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"]))
+    await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"], force))
     return await call.node.vault.list_secrets(callers_tenant())
 
 

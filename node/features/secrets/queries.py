@@ -28,13 +28,17 @@ class LinkSecretMutation(Mutation[None], frozen=True, tag=170):
 
 
 class UnlinkSecretMutation(Mutation[None], frozen=True, tag=171):
-    """Removes the link of a secret. Raises NotFound."""
+    """Removes the link of a secret. Raises NotFound, or Conflict if it is in use and `force` is not set."""
 
     allowed_callers = "any node"
     tenant: str
     name: str
+    force: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.commands.read_barrier()
+        if (self.tenant, "link", self.name) in leader.state.vault.rows:
+            await leader.dependents.check_unused(self.tenant, "secret", self.name, force=self.force)
         try:
             await leader.commands.propose(state.UnlinkSecret(self.tenant, self.name))
         except NotFound:

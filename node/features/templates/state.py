@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.permissions import Permission
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
     AuditDescription,
     Command,
+    Reference,
     Refusal,
     RowLimit,
     RowMover,
@@ -91,6 +94,12 @@ class Catalogues(Rows[Key, Catalogue]):
 
     def payloads_of(self, row: Catalogue) -> list[bytes]:
         return _payload_hashes(row.taken)
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the connections with which catalogues are fetched."""
+        for key, row in self.items() if kind == "connection" else ():
+            if row.source.tenant == tenant and row.source.connection:
+                yield Reference(row.source.connection, "catalogue", key[1], permission=Permission.WORKFLOWS)
 
 
 class _ClusterCatalogues(SharedRows):

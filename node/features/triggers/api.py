@@ -22,7 +22,7 @@ from node.api.openapi.schema import (
 )
 from node.api.requests.bodies import ReasonText, RepeatWrites, ShortText, reader_of
 from node.api.requests.idempotency import idempotency_key_of
-from node.api.requests.query_parameters import Cursor, IfInvalid, Limit
+from node.api.requests.query_parameters import BooleanFlag, Cursor, IfInvalid, Limit
 from node.api.responses.problems import ApiError, invalid_query, invalid_value
 from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
@@ -261,15 +261,21 @@ async def rotate_webhook_url(call: Call) -> ScheduleResponse:
     "DELETE /v1/schedules/{name}",
     "deleteSchedule",
     Permission.WRITE,
-    problems=(404, 409, 429, 503, 507),
+    problems=(400, 404, 409, 429, 503, 507),
     resource=CHECKED_ON_LOOKUP,
     row="schedules name",
     before=_schedule_before,
 )
-async def delete_schedule(call: Call) -> None:
-    """Delete a schedule. Started runs continue. Queued runs are cancelled, except those of message triggers."""
-    call.query()
-    await call.call_leader(DeleteSchedule(call.caller.tenant, call.parameters["name"]))
+async def delete_schedule(
+    call: Call,
+    *,
+    force: Annotated[BooleanFlag, Doc("Delete it even if acknowledged deliveries are still queued.")] = False,
+) -> None:
+    """Delete a schedule that has no queued deliveries or events.
+
+    Started runs continue. Other queued runs are cancelled, except those of message triggers.
+    """
+    await call.call_leader(DeleteSchedule(call.caller.tenant, call.parameters["name"], force))
 
 
 @Route(

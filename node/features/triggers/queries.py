@@ -15,7 +15,7 @@ from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.resources import resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, RequestInvalid
-from node.feature_levels import LABELS_LEVEL
+from node.feature_levels import LABELS_LEVEL, LEVEL_0_24
 from node.features.triggers import state as commands
 from node.features.triggers.backfills.queries import (
     BackfillView,
@@ -513,19 +513,23 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
     allowed_callers = "any node"
     tenant: str
     name: str
+    force: bool = False
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        advice = (
+            "Their deliveries were acknowledged, so the senders will not repeat them. Let them start first, and "
+            "resume the trigger if it is paused. To delete it anyway, use --force (`force=true`)"
+        )
         try:
             get_authorized_schedule(leader, (self.tenant, self.name))
-            await leader.commands.propose(commands.DeleteScheduleCommand(self.tenant, self.name))
+            await leader.dependents.check_unused(
+                self.tenant, "schedule", self.name, force=self.force, advice=advice
+            )
+            protects = not self.force and leader.state.level >= LEVEL_0_24
+            await leader.commands.propose(commands.DeleteScheduleCommand(self.tenant, self.name, protects))
         except NotFound:
             if not in_doubt:
                 raise
-        except Conflict:  # The message may name schedules that the caller must not see.
-            dependents = list(SCHEDULES.of(leader.state).dependents((self.tenant, self.name)))
-            if visible_schedules(leader, self.tenant, dependents) == dependents:
-                raise
-            raise Conflict("other schedules depend on it: remove it from their `after` first") from None
 
 
 class PauseSchedule(Mutation[ScheduleView], frozen=True, tag=123):
@@ -581,16 +585,12 @@ class DeleteCalendar(Mutation[None], frozen=True, tag=130):
     name: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.dependents.check_unused(self.tenant, "calendar", self.name)
         try:
             await leader.commands.propose(commands.DeleteCalendarCommand(self.tenant, self.name))
         except NotFound:
             if not in_doubt:
                 raise
-        except Conflict:  # The message may name schedules that the caller must not see.
-            users = schedules_by_calendar(leader, self.tenant).get(self.name, [])
-            if visible_schedules(leader, self.tenant, users) == users:
-                raise
-            raise Conflict(f"schedules use the calendar {self.name!r}: change them first") from None
 
 
 class ListCalendars(Query[Page[CalendarView]], frozen=True, tag=5):

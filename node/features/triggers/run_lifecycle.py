@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from node.coordinator.interface.executions import TriggerOrigin
@@ -24,11 +23,12 @@ from node.coordinator.interface.rules import (
     TriggerText,
 )
 from node.coordinator.interface.state import CommandRefused, Execution, Gate, State
-from node.coordinator.interface.tables import RowLimit, RowMover, Table
+from node.coordinator.interface.tables import Reference, RowLimit, RowMover, Table
 from node.features.triggers.backlog import add_to_backlog
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
 from node.features.triggers.failure_handlers.extension import failure_handler_of
 from node.features.triggers.message_triggers.rows import TRIGGERS, paused_of
+from node.features.triggers.references import schedule_references
 from node.features.triggers.rows import (
     BACKFILLS,
     SCHEDULE_PROGRESS,
@@ -38,7 +38,7 @@ from node.features.triggers.rows import (
     ScheduleProgress,
 )
 from node.features.triggers.runs.claims import claim_run
-from node.features.triggers.runs.failure_handler import FAILURE_HANDLER_INPUTS, start_failure_handler
+from node.features.triggers.runs.failure_handler import start_failure_handler
 from node.features.triggers.runs.incomplete_runs import (
     abandon_failed_run,
     clear_incomplete,
@@ -49,11 +49,7 @@ from node.features.triggers.runs.schedule_index import ScheduleIndex
 from node.features.triggers.runs.waiting import needs_operator, period_of, unblock_dependents, wait_reason
 from node.features.triggers.stored_deliveries import move_deliveries
 from node.features.triggers.time_format import time_text
-from node.language import codec
-from node.language.versions.calls import SubWorkflowCall
 from node.values.classified_format import mask_classified_text
-from node.values.encrypted_format import is_opaque
-from thaiyyal.api.workflows.names import VersionPin, split_name
 
 _DURATIONS_MAX: Final = 5
 _GATE_TEXTS: Final[dict[int, str]] = {
@@ -63,38 +59,13 @@ _GATE_TEXTS: Final[dict[int, str]] = {
 }
 
 
-class _VersionField(msgspec.Struct):
-    version: VersionPin = None
-
-
-_decode_version_field: Final = msgspec.json.Decoder(_VersionField).decode
-
-
 class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
     """The rows of all schedules, which the coordinator notifies about their runs."""
 
     __slots__ = ()
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """Yield the workflow calls that a tenant's schedules make.
-
-        The call of a failure handler does not name its schedule, because a user who can see the handler may have no
-        access to the schedule.
-        """
-        for name in self._names.get(tenant, ()):
-            row = self[tenant, name]
-            given = (
-                None if is_opaque(row.inputs) else frozenset(codec.decode(row.inputs) if row.inputs else ())
-            )
-            yield (
-                f"schedule {name}",
-                SubWorkflowCall("", row.workflow, pinned_version(row), given),
-            )
-            if row.tell:
-                yield (
-                    "`tell` of a schedule",
-                    SubWorkflowCall("", *split_name(row.tell), frozenset(FAILURE_HANDLER_INPUTS)),
-                )
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        return schedule_references(self, state, tenant, kind, name)
 
     # ---- implementation of `TriggerRows` -------------------------------------------------------------------
 
@@ -209,11 +180,6 @@ SCHEDULES: Final = Table(
         limit=RowLimit("schedules.schedules_max", lambda state: state.limits.schedules.schedules_max)
     ),
 )
-
-
-def pinned_version(schedule: Schedule) -> VersionPin:
-    """Return the version or label of the workflow that a schedule starts, without parsing its whole definition."""
-    return _decode_version_field(schedule.definition).version
 
 
 def _count_in_backfill(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:

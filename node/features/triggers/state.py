@@ -12,7 +12,14 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.members import PauseInfo
 from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    check_unreferenced,
+    report_deletion,
+)
 from node.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
 from node.features.triggers.backlog import release_backlog
 from node.features.triggers.failure_handlers.state import HANDLER_SETTINGS as HANDLER_SETTINGS
@@ -184,15 +191,17 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
     feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
+    protects_deliveries: bool = (
+        False  # Refuse if acknowledged deliveries are queued. From feature level 21 on.
+    )
 
     def apply(self, t: Transition) -> None:
         schedules, key = SCHEDULES.of(t.state), (self.tenant, self.name)
         if key not in schedules:
             raise Refusal("not_found", f"there is no schedule {self.name!r}")
-        dependents = schedules.dependents(key)
-        if dependents:
-            names = ", ".join(dependents[:5])
-            raise Refusal("conflict", f"it is a dependency of {names}: remove it from `after` there first")
+        check_unreferenced(
+            t.state, self.tenant, "schedule", self.name, only_required=not self.protects_deliveries
+        )
         if key not in TRIGGERS.of(t.state):  # Acknowledged messages exist only in their runs.
             cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
         progress = SCHEDULE_PROGRESS.of(t.state)[key]
@@ -209,6 +218,7 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
             del RESENT_DELIVERIES.of(t.state)[(*key, id)]
         put_trigger(t, key, None)
         del schedules[key]
+        report_deletion(t.state, self.tenant, "schedule", self.name)
         release_backlog(t, key)  # The remaining runs must not wait for a schedule that is gone.
         unblock_runs(t, key)
 
@@ -468,18 +478,9 @@ class DeleteCalendarCommand(Command, frozen=True, tag=130):
         rows, key = CALENDARS.of(t.state), (self.tenant, self.name)
         if key not in rows:
             raise Refusal("not_found", f"there is no calendar {self.name!r}")
-        schedules = SCHEDULES.of(t.state)
-        users = [
-            name
-            for name in schedules.names(self.tenant)
-            if schedules[self.tenant, name].calendar == self.name
-        ]
-        if users:
-            raise Refusal(
-                "conflict",
-                f"the calendar is used by {', '.join(sorted(users)[:5])}: change those schedules first",
-            )
+        check_unreferenced(t.state, self.tenant, "calendar", self.name)
         del rows[key]
+        report_deletion(t.state, self.tenant, "calendar", self.name)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteCalendar", self.name)

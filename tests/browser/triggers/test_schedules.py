@@ -201,7 +201,7 @@ def test_a_calendar_is_created_from_text_lines_and_deleted_unless_a_schedule_use
     put(client, "by-freezes", calendar="freezes")
     stranger.get_by_role("button", name="Delete freezes").click()
     stranger.get_by_role("button", name="Delete", exact=True).click()
-    expect(stranger.get_by_role("alert")).to_contain_text("the calendar is used by by-freezes")
+    expect(stranger.get_by_role("alert")).to_contain_text("Its dependents: schedule by-freezes")
     client.schedules.delete("by-freezes")
     stranger.get_by_role("button", name="Delete", exact=True).click()
     expect(stranger.get_by_role("link", name="freezes")).to_have_count(0)

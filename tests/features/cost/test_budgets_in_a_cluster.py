@@ -210,7 +210,7 @@ async def test_an_idle_budget_writes_no_log_entries_and_blocks_nothing_without_p
         assert await rests()
         assert ((await c.ask(GetBudget(KEY))).currency, c.told()) == ("", [])
         assert c.watching["v1"].metric_values()["budgets"]["unpriced"] == 1
-        await c.cluster.coordinator.workflows.delete("told")
+        await c.cluster.coordinator.workflows.delete("told", force=True)
         await set_price(c, "1")
         assert await rests()
         await start(c)

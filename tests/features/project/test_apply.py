@@ -36,7 +36,7 @@ def write(files: dict[str, object]) -> None:
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.chdir(tmp_path)
-    write({"thaiyyal.toml": "", "workflows/first.json": ORDER})
+    write({"thaiyyal.toml": 'name = "shop"', "workflows/first.json": ORDER})
     return Project(tmp_path)
 
 
@@ -196,14 +196,13 @@ def test_a_file_of_secrets_is_not_uploaded_with_the_steps(tenant: Tenant, name: 
     assert "secrets.py" not in done.stderr
 
 
-def test_prune_deletes_only_workflows(tenant: Tenant) -> None:
+def test_only_prune_deletes_the_resources_that_have_no_file(tenant: Tenant) -> None:
     write({"workflows/eu/refund.json": ORDER | {"workflow_id": ""}, "calendars/office.yaml": "open: MON"})
     run(tenant, "apply")
     Path("workflows/eu/refund.json").unlink()
     Path("calendars/office.yaml").unlink()
     assert run(tenant, "apply") == {}
-    assert run(tenant, "apply", "--prune") == {"refund": "deleted"}
-    assert tenant.request("GET", "/v1/calendars/office")["name"] == "office"
+    assert run(tenant, "apply", "--prune") == {"refund": "deleted", "calendar office": "deleted"}
 
 
 @pytest.mark.parametrize("folder", [".", "workflows"])

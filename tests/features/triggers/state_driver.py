@@ -368,6 +368,13 @@ class ScheduleDriver:
     def expected_end(self, x: Any) -> None:
         """Return no ETA, because there are no analytics tables."""
 
+    @property
+    def dependents(self) -> ScheduleDriver:
+        return self
+
+    async def check_unused(self, *resource: str, **options: object) -> None:
+        """Skip the leader's check, so that the state machine has to refuse a deletion itself."""
+
     def ask(self, question: Any) -> Any:
         """Execute a query or mutation as the leader. Return None if it is rejected."""
         answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
@@ -484,7 +491,9 @@ class ScheduleDriver:
             self.put(key[1])
         elif kind == 10:
             self.ask(
-                self.one(q.PauseSchedule(*key, True), q.PauseSchedule(*key, False), q.DeleteSchedule(*key))
+                self.one(
+                    q.PauseSchedule(*key, True), q.PauseSchedule(*key, False), q.DeleteSchedule(*key, True)
+                )
             )
         elif kind == 11:
             self.run_now(key, self.one(None, *self.books[key].due[-3:]) if key in self.books else None)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from node.caller import Caller, acting_as
 from node.errors import RequestInvalid
 from node.features.triggers.backfills.queries import ChangeBackfill, PlanBackfill, PutBackfill
+from node.features.triggers.queries import PauseSchedule
 from node.features.triggers.rows import BACKFILLS
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import render_inputs
@@ -31,7 +32,7 @@ async def test_a_blocked_backfill_is_retried_periodically_and_logs_the_reason_on
         schedule = rows[key]
         plan = await c.ask(PlanBackfill("default", "s", 1_698_800_000.0, 1_699_000_000.0, 1, False))
         if why == "its workflow is gone":
-            await leader.workflows.delete("work")
+            await leader.workflows.delete("work", force=True)
         else:
             rows[key] = replace(schedule, definition=b'{"workflow":"work","when":{"moon":"full"}}')
         with caplog.at_level(logging.WARNING):
@@ -39,7 +40,9 @@ async def test_a_blocked_backfill_is_retried_periodically_and_logs_the_reason_on
             await asyncio.sleep(8.0)
         assert len([each for each in caplog.records if "backfill" in each.message]) == 1
         rows[key] = schedule
+        await c.ask(PauseSchedule(*key, True))
         await leader.workflows.register(workflow_id="work", payload=b"work")
+        await c.ask(PauseSchedule(*key, False))
         await asyncio.sleep(8.0)
         assert [line.what for line in await c.lines()] == ["started"] * plan.backfill.planned
 

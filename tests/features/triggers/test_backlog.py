@@ -166,7 +166,7 @@ def test_resuming_the_schedule_does_not_resume_a_run_that_an_operator_paused() -
     assert drain(play) == [first]
 
 
-def test_the_backlog_survives_a_change_of_the_schedule_and_is_cancelled_by_its_deletion() -> None:
+def test_the_backlog_survives_a_change_of_the_schedule_and_is_cancelled_by_a_forced_deletion() -> None:
     play = receiving()
     play.ask(q.PauseSchedule(*A, True))
     first, second = deliver(play), deliver(play)
@@ -178,6 +178,8 @@ def test_the_backlog_survives_a_change_of_the_schedule_and_is_cancelled_by_its_d
     play.ask(q.PauseSchedule(*A, True))
     third = deliver(play)
     play.ask(q.DeleteSchedule(*A))
+    assert third in play.state.executions
+    play.ask(q.DeleteSchedule(*A, force=True))
     assert play.runs[third] == "cancelled"
 
 
@@ -229,11 +231,13 @@ def test_an_event_whose_workflow_is_missing_gets_503_and_runs_once_when_it_is_se
     for name in "ab":
         tenant.request("POST", "/v1/workflows", {"id": name, "workflow": REPORT})
         tenant.request("PUT", f"/v1/schedules/{name}", {"workflow": name, "when": {"event": "paid"}})
-    tenant.request("DELETE", "/v1/workflows/a")
+    tenant.request("DELETE", "/v1/workflows/a?force=true")
     event = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "/shop", "ce-type": "paid"}
     event |= {**tenant.headers, "Content-Type": "application/json"}
     assert send(tenant.address + "/v1/events", b"{}", event).status == 503
+    tenant.request("POST", "/v1/schedules/a/pause", {})
     tenant.request("POST", "/v1/workflows", {"id": "a", "workflow": REPORT})
+    tenant.request("POST", "/v1/schedules/a/resume", {})
     [accepted] = send(tenant.address + "/v1/events", b"{}", event).json()["events"]
     runs = [(run["name"], bool(run["execution_id"]), run["repeated"]) for run in accepted["schedules"]]
     assert runs == [("a", True, False), ("b", True, True)]

@@ -218,7 +218,7 @@ async def test_show_says_why_a_schedule_cannot_start_any_more(
     async with Client(office.address) as client:
         await client.register_workflow(workflow, workflow_id="report")
     assert (await schedules("show", "a")).err == transcribed("report", "day")
-    async with office.served.http.delete("/v1/workflows/report") as response:
+    async with office.served.http.delete("/v1/workflows/report?force=true") as response:
         assert response.status == 204
     assert (await schedules("show", "a")).err == transcribed("'report'")
 

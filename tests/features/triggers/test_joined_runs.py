@@ -37,7 +37,7 @@ def test_only_the_starts_of_the_deleted_trigger_may_be_cancelled(
         assert send(url, b"{}", {}).json()["execution_id"] == id
     if is_paused:
         tenant.request("POST", "/v1/schedules/first/pause", {})
-    tenant.request("DELETE", "/v1/schedules/first")
+    tenant.request("DELETE", f"/v1/schedules/first?force={str(joiner == 'same webhook').lower()}")
     start(tenant)
     ended = tenant.request("GET", f"/v1/executions/{id}?wait_s=20")
     expected = ("cancelled", None) if joiner == "same webhook" else ("completed", 3)

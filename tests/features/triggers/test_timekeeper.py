@@ -304,7 +304,7 @@ async def test_invalid_dependencies_and_definitions_are_rejected_with_the_cause(
 async def test_scheduled_times_are_missed_if_the_workflow_is_deleted(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 * * * *"})
-        await c.cluster.coordinator.workflows.delete("work")
+        await c.cluster.coordinator.workflows.delete("work", force=True)
         await c.sleep_until("2023-11-15T01:30Z")
         [line] = await c.lines()
         assert (line.what, line.count) == ("missed", 3)

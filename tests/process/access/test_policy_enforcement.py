@@ -171,6 +171,8 @@ def make(admin: Caller, name: str) -> WorkflowResources:
         lambda: datetime.fromisoformat(done("GET", "/v1/cost/sizes")["complete_until"]) >= now,
         what="tables that have them",
     )
+    owned = [{"kind": kind, "name": name} for kind in ("workflow", "schedule")]
+    done("POST", "/v1/project-resources:assign", {"project": name, "resources": owned})
     point = done("POST", "/v1/breakpoints", {"workflow_id": name, "step": f"{name}-fails"})
     return WorkflowResources(name, waiting, ended, found[0]["id"], backfill["id"], point["id"])
 
@@ -246,6 +248,7 @@ def body_of(route: Route, about: WorkflowResources) -> Any:
         "replaceTrust": {"replace": "gossip_keys"},
         "forceBreaker": {"state": "auto"},
         "putDraft": {"workflow": workflow, "workflow_id": about.name, "version": 1, "revision": "r"},
+        "assignProjectResources": {"project": "p", "resources": [{"kind": "workflow", "name": about.name}]},
         "putValue": {"value": about.name},
         "putConnection": {"type": "http", "fields": {"base_url": "http://127.0.0.1"}},
         "putGoal": {"share": 0.99},
@@ -387,6 +390,10 @@ LISTS = [
     "/v1/breakpoints",
     "/v1/breakpoints?workflow_id=hidden",
     "/v1/kv",
+    "/v1/project-resources",
+    "/v1/project-resources?limit=1",
+    "/v1/dependents?kind=workflow&name=hidden",
+    "/v1/dependents?kind=schedule&name=hidden",
     "/v1/drafts",
     "/v1/drafts?workflow=hidden",
     "/v1/secrets",

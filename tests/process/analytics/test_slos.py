@@ -77,7 +77,7 @@ def test_a_breach_detected_before_a_failover_alerts_once(cluster: Cluster) -> No
     create_slo(cluster, "order")
     leader = cluster.leader()
     # The alert is then still pending when the leader dies.
-    leader.request("DELETE", "/v1/workflows/tell-order")
+    leader.request("DELETE", "/v1/workflows/tell-order?force=true")
     cause_failures(cluster, "order")
     other = next(node for node in cluster.alive() if node is not leader)
 

@@ -55,7 +55,7 @@ def api_connection(url: str, place: str) -> str:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     (tmp_path / "shop").mkdir()
     monkeypatch.chdir(tmp_path / "shop")
-    write({"thaiyyal.toml": "", "steps/tax.py": STEP, "steps/_rates.py": "RATE = 1"})
+    write({"thaiyyal.toml": 'name = "shop"', "steps/tax.py": STEP, "steps/_rates.py": "RATE = 1"})
     write({"workflows/tax.json": flow("shop.tax", net=10)})
     return Project(tmp_path / "shop")
 

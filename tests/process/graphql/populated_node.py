@@ -283,6 +283,8 @@ class TenantScenario:
         }.items():
             do("registerWorkflow", id=id, name=id.title(), description=f"It {id}.", workflow=workflow)
         do("deleteWorkflow", id="gone")
+        owned = [{"kind": "workflow", "name": id} for id in ("double", "loop", "fails")]
+        do("assignProjectResources", project="shop", resources=owned)
         for factor in (3, 4, 5):
             do("registerWorkflow", id="rolling", workflow=double(factor), hold=True, check_callers=True)
         for label in ("test", "gone"):

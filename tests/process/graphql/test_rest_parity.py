@@ -110,7 +110,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        failureHandler partitions tenants clusterPause pendingWrites
+        projectResources failureHandler partitions tenants clusterPause pendingWrites
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
@@ -118,6 +118,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
     return [
         *((name, {}) for name in plain.split()),
         *(("execution", {"id": ids[each]}) for each in ("loop", "fork", "asks", EMAIL, "bob@example.org")),
+        ("dependents", {"kind": "workflow", "name": "double"}),
         *(("why", {"id": ids[each]}) for each in ("failed", "asks", "stuck")),
         *(("decision", {"id": ids.get(each, each)}) for each in ("decision", "agree")),
         *(("schedule", {"name": each}) for each in ("yearly", "tickets")),

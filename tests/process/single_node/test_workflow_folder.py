@@ -124,7 +124,7 @@ def test_export_writes_all_pages_with_portable_file_names(run: Run, client: Sync
     assert re.search(r"\b102\b", run("export w"))
     names = {path.stem for path in Path("w").glob("[!n]*")}
     assert names == {"%4Frder", "order", "a%3Ab", "%2Ex", "%63on", "v1.json"}
-    assert run("plan w --prune --check") == transcribed(102)
+    assert run("plan w --prune --project p --check") == transcribed(102)
 
 
 def test_apply_neither_undoes_a_rollback_nor_interrupts_a_release(run: Run, client: SyncClient) -> None:
@@ -179,25 +179,26 @@ def test_one_bad_file_keeps_all_from_being_sent(
 
 def test_prune_deletes_nothing_by_mistake(run: Run, client: SyncClient) -> None:
     client.register_workflow(flow(1), workflow_id="order")
-    assert run("apply w --prune --force", 2) == transcribed()
-    assert "does not exist" in run("apply ww --prune --force", 2)
+    client.projects.assign("p", [("workflow", "order")])
+    assert run("apply w --prune --project p --force", 2) == transcribed()
+    assert "does not exist" in run("apply ww --prune --project p --force", 2)
     write(checkout=caller())
-    assert run("apply w --prune", 1) == transcribed()
+    assert run("apply w --prune --project p", 1) == transcribed()
     run("apply w")
     run("put nightly --workflow order --every 1d", group="schedules")
-    assert run("apply w --prune", 1) == transcribed("checkout", "nightly")
+    assert run("apply w --prune --project p", 1) == transcribed("checkout", "nightly")
     run("delete nightly", group="schedules")
     write(checkout=flow(1), order={"nods": []})
-    assert run("apply w --prune --force", 1) == transcribed("nodes")
+    assert run("apply w --prune --project p --force", 1) == transcribed("nodes")
     Path("w/old").mkdir()
     moved = Path("w/order.json").rename("w/old/order.json")
-    assert run("apply w --prune", 1) == transcribed()
+    assert run("apply w --prune --project p", 1) == transcribed()
     Path("w/old/eu").mkdir()
     for name in ("w/old/eu/order.json", "w/order.json.txt"):
         moved = moved.rename(name)
-        assert run("apply w --prune", 1) == transcribed(name)
+        assert run("apply w --prune --project p", 1) == transcribed(name)
     moved.unlink()
-    assert run("apply w --prune") == transcribed("order")
+    assert run("apply w --prune --project p") == transcribed("order")
     assert [each.id for each in client.list_workflows()[0]] == ["checkout"]
 
 
@@ -210,7 +211,7 @@ def test_a_file_that_was_registered_under_another_id_is_not_doubled(run: Run, cl
     assert run("export w order") == transcribed(1)
     write(pay=flow(1, workflow_id="payment"))
     client.register_workflow(flow(1, workflow_id="payment"))
-    assert run("apply w --prune", 1) == transcribed("payment")
+    assert run("apply w --prune --project p", 1) == transcribed("payment")
 
 
 def test_export_warns_about_a_staged_workflow_that_apply_would_make_live(

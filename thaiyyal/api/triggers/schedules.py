@@ -184,9 +184,12 @@ class ScheduleCalls:
         response = await self._connection.call("GET", "/v1/schedules", query=page_query(limit, cursor))
         return decode_all(Schedule, response["items"]), response["cursor"]
 
-    async def delete(self, name: str) -> None:
-        """Delete a schedule. Its running executions continue, and its queued runs are cancelled."""
-        await self._connection.call("DELETE", _path(name))
+    async def delete(self, name: str, *, force: bool = False) -> None:
+        """Delete a schedule. Its running executions continue, and its queued ones are cancelled.
+
+        Without `force`, the call fails with `conflict` if acknowledged deliveries or events are queued.
+        """
+        await self._connection.call("DELETE", _path(name), query={"force": "true"} if force else {})
 
     async def next(
         self,

@@ -99,9 +99,12 @@ class WebhookCalls:
         response = await self._connection.call("GET", "/v1/webhooks", query=page_query(limit, cursor))
         return decode_all(Webhook, response["items"]), response["cursor"]
 
-    async def delete(self, name: str) -> None:
-        """Delete a webhook. Its running executions continue, and its queued ones are cancelled."""
-        await self._connection.call("DELETE", _path(name))
+    async def delete(self, name: str, *, force: bool = False) -> None:
+        """Delete a webhook. Its running executions continue, and its queued ones are cancelled.
+
+        Without `force`, the call fails with `conflict` if acknowledged deliveries are queued.
+        """
+        await self._connection.call("DELETE", _path(name), query={"force": "true"} if force else {})
 
     async def deliveries(self, name: str) -> tuple[WebhookDelivery, ...]:
         """List the last 50 deliveries, newest first."""

@@ -17,6 +17,7 @@ from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.sleep import SleepGroup
+from node.coordinator.state.references import row_references
 from node.coordinator.state.state import State, StoredDefinition
 from node.errors import Problem, RequestInvalid
 from node.language.versions.calls import (
@@ -104,7 +105,7 @@ class CallerFinder:
             for number, definition in started:
                 found += [
                     WorkflowCaller(f"{id}@{number}", id, call)
-                    for call in await self._calls(definition, workflow_id)
+                    for call in await self.calls_in(definition, workflow_id)
                 ]
         return found
 
@@ -125,7 +126,7 @@ class CallerFinder:
                 plans.update([version.plan for version in workflow.versions])
         async for plan in scan_in_chunks(plans):
             if (definition := state.definitions.get(plan)) is not None:
-                calls += await self._calls(definition, workflow_id)
+                calls += await self.calls_in(definition, workflow_id)
         return used | {call.pin for call in calls if isinstance(call.pin, int)}
 
     async def callers_by_number(
@@ -146,16 +147,11 @@ class CallerFinder:
             for each in workflow.versions:
                 if each.version not in removed.get(key, ()):
                     plans[tenant, each.plan] = f"workflow {id}@{each.version}", id
-        found = [
-            (tenant, WorkflowCaller(who, "", call))
-            for tenant in sorted(tenants)
-            for rows in state.more.values()
-            for who, call in rows.calls(tenant)
-        ]
+        found = [(tenant, each) for tenant in sorted(tenants) for each in _row_callers(state, tenant, None)]
         async for (tenant, plan), (who, id) in scan_in_chunks(plans.items()):
             if tenant in tenants and (definition := state.definitions.get(plan)) is not None:
                 found += [
-                    (tenant, WorkflowCaller(who, id, call)) for call in await self._calls(definition, "")
+                    (tenant, WorkflowCaller(who, id, call)) for call in await self.calls_in(definition, "")
                 ]
         return [
             (tenant, each)
@@ -163,7 +159,7 @@ class CallerFinder:
             if each.call.pin in removed.get(key_of(tenant, each.call.workflow_id), ())
         ]
 
-    async def _calls(self, definition: StoredDefinition, workflow_id: str) -> list[SubWorkflowCall]:
+    async def calls_in(self, definition: StoredDefinition, workflow_id: str) -> list[SubWorkflowCall]:
         """Return the definition's calls to the workflow, or all of its calls if `workflow_id` is ""."""
         payload = definition.payload
         has_calls = "sub_workflow" in definition.plan.step_types or definition.plan.on_failure
@@ -198,6 +194,6 @@ def belongs_to_workflow(x: Execution | SleepGroup, tenant: str, workflow_id: str
     return x.workflow_id == workflow_id and x.tenant == tenant and bool(x.workflow_version)
 
 
-def _row_callers(state: State, tenant: str, workflow_id: str) -> list[WorkflowCaller]:
-    calls = [each for rows in state.more.values() for each in rows.calls(tenant)]
-    return [WorkflowCaller(who, "", call) for who, call in calls if call.workflow_id == workflow_id]
+def _row_callers(state: State, tenant: str, workflow_id: str | None) -> list[WorkflowCaller]:
+    found = row_references(state, tenant, "workflow", workflow_id)
+    return [WorkflowCaller(each.anonymous or each.title, "", each.call) for each in found if each.call]

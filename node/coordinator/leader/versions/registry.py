@@ -10,6 +10,7 @@ from node.caller import acting_as, current_caller
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
 from node.coordinator.leader.command_log import CommandLog
+from node.coordinator.leader.dependents import DependentFinder
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.value_guard import ValueGuard
@@ -68,6 +69,7 @@ class WorkflowRegistry:
         definition_cache: DefinitionCache,
         definitions: DefinitionStore,
         callers: CallerFinder,
+        dependents: DependentFinder,
         signal_cipher: SignalCipher,
     ) -> None:
         self._replica = replica
@@ -77,6 +79,7 @@ class WorkflowRegistry:
         self._definition_cache = definition_cache
         self._definitions = definitions
         self._callers = callers
+        self._dependents = dependents
         self._signal_cipher = signal_cipher
 
     async def register(
@@ -127,6 +130,7 @@ class WorkflowRegistry:
         if caller is not None and caller.asks:
             self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
             check_analytics_access(self._authorizer, caller, compiled)
+        self._dependents.check_id_is_free(own_tenant(), workflow_id)
         row = key_of(own_tenant(), workflow_id)
         details = (
             await self._registration_details(row, compiled, options, key)
@@ -258,10 +262,14 @@ class WorkflowRegistry:
             views.append(_view(state, name, workflow, workflow.current, payload=False))
         return views, page[-1] if len(names) > limit else None
 
-    async def delete(self, workflow_id: str) -> None:
-        """Delete a workflow. Its executions continue to run. Raises NotFound."""
+    async def delete(self, workflow_id: str, *, force: bool = False) -> None:
+        """Delete a workflow. Raises NotFound, or Conflict if it is in use and `force` is not set."""
         self._authorizer.check_workflow(workflow_id)
-        await self._commands.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
+        key = key_of(own_tenant(), workflow_id)
+        await self._commands.read_barrier()
+        if key in self._replica.state.workflows:
+            await self._dependents.check_unused(own_tenant(), "workflow", workflow_id, force=force)
+        await self._commands.propose(c.DeleteWorkflow(key))
 
     def version_for_start(self, tenant: str, workflow_id: str, version: VersionPin) -> StoredVersion:
         """Return the version that a start would run. Raises NotFound.

@@ -15,6 +15,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.references import report_deletion
 from node.coordinator.state.resources.workflows import (
     DeletedWorkflow,
     MoveAuthor,
@@ -272,8 +273,8 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
             return CommandRefused("not_found", f"no workflow {self.workflow_id!r} is registered")
         for version in workflow.versions:
             state.definitions[version.plan].references -= 1
-        for rows in state.more.values():
-            rows.workflow_deleted(self.workflow_id)
+        tenant, name = name_of(self.workflow_id)
+        report_deletion(state, tenant, "workflow", name)
         if state.level >= LABELS_LEVEL:
             if len(state.deleted_workflows) >= deleted_retained_max:
                 _forget_deleted(state)

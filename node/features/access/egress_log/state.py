@@ -9,9 +9,11 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.authorization.step_evaluator import StepAction
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import InternalCommand, Rows, Table
+from node.coordinator.interface.resources import StoredWorkflow
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import InternalCommand, Reference, Rows, Table
 from node.feature_levels import EGRESS_LOG_LEVEL
+from node.tenants import key_of
 
 RETENTION_S: Final = 100 * 86400.0
 """The retention time after the last use, long enough for workflows that run once a quarter."""
@@ -29,6 +31,7 @@ observations_max: Final = 200
 """The maximum number of observations in one command."""
 OTHERS: Final = ""
 """The placeholder for the resources or steps that exceed a limit."""
+_ACTIONS_BY_KIND: Final = {"secret": "secret", "connection": "use"}
 _PRUNED_MAX: Final = 2_000  # Rows per command.
 
 Name = Annotated[str, Meta(max_length=name_chars_max)]
@@ -70,6 +73,10 @@ class EgressObservation(Struct, frozen=True, array_like=True):
     ago_s: Annotated[float, Meta(ge=0, le=RETENTION_S)]
     count: Annotated[int, Meta(ge=1, le=1 << 40)]
     execution_id: Annotated[str, Meta(max_length=100)]
+
+
+def _changed_at(workflow: StoredWorkflow) -> float:
+    return workflow.moves[-1].at if workflow.moves else workflow.versions[-1].created_at
 
 
 class EgressLogRows(Rows[Key, EgressRecord]):
@@ -120,6 +127,18 @@ class EgressLogRows(Rows[Key, EgressRecord]):
                     return
                 del self[least]
         self._add(key, row)
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the secrets and connections that workflows have used since they last changed.
+
+        A definition does not show the names that Python code asks for while it runs.
+        """
+        action = _ACTIONS_BY_KIND.get(kind)
+        for key, row in self.items() if action else ():
+            if key[0] == tenant and key[3] == action and not key[4]:
+                workflow = state.workflows.get(key_of(tenant, key[1]))
+                if workflow is not None and row.last_at >= _changed_at(workflow):
+                    yield Reference(row.thing, "workflow", key[1], key[1])
 
     def expired_keys(self, now: float) -> list[Key]:
         """Return the keys of the rows that have been unused for `RETENTION_S`."""

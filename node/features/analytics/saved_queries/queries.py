@@ -123,6 +123,7 @@ class DeleteSavedQueryMutation(Mutation[None], frozen=True, tag=363):
     name: str
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.dependents.check_unused(self.tenant, "query", self.name)
         await _delete(leader, state.DeleteSavedQuery(self.tenant, self.name), in_doubt)
 
 

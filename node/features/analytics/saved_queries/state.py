@@ -6,12 +6,20 @@ state machine.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated, Any, Final, Literal, get_args
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Table
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    Reference,
+    Refusal,
+    Table,
+    check_unreferenced,
+)
 from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
@@ -30,7 +38,6 @@ saved_queries_max: Final = 200
 dashboards_max: Final = 50
 saved_bytes_max: Final = 2 * 1024 * 1024
 """The size limit for a tenant's saved queries, and separately for its dashboards."""
-_NAMES_IN_ERROR_MAX: Final = 5
 
 
 PanelDisplay = Literal["table", "bars", "lines", "number"]
@@ -76,6 +83,16 @@ class SavedDashboard(Struct, array_like=True, frozen=True):
         return _size(self.title) + sum(_size(each.title, each.query, each.sql) for each in self.panels)
 
 
+class _DashboardRows(TenantNamedRows[TenantNameKey, SavedDashboard]):
+    __slots__ = ()
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the saved queries that panels show."""
+        for dashboard in self.names(tenant) if kind == "query" else ():
+            for panel in self[tenant, dashboard].panels:
+                yield Reference(panel.query, "dashboard", dashboard, is_required=True)
+
+
 _COLUMNS: Final = "tenant TEXT, name TEXT, row BLOB"
 SAVED_QUERIES: Final = Table(
     "analytics_queries", _COLUMNS, TenantNamedRows[TenantNameKey, SavedQuery], home="tenant", is_big=True
@@ -83,7 +100,7 @@ SAVED_QUERIES: Final = Table(
 DASHBOARDS: Final = Table(
     "analytics_dashboards",
     _COLUMNS,
-    TenantNamedRows[TenantNameKey, SavedDashboard],
+    _DashboardRows,
     home="tenant",
     is_big=True,
 )
@@ -121,20 +138,7 @@ class DeleteSavedQuery(Command, frozen=True, tag=363):
     name: str
 
     def apply(self, context: ApplyContext) -> None:
-        dashboards = DASHBOARDS.of(context.state)
-        showing = [
-            name
-            for name in dashboards.names(self.tenant)
-            if any(panel.query == self.name for panel in dashboards[self.tenant, name].panels)
-        ]
-        if showing:
-            more = (
-                f" and {len(showing) - _NAMES_IN_ERROR_MAX} more"
-                if len(showing) > _NAMES_IN_ERROR_MAX
-                else ""
-            )
-            text = f"the query {self.name!r} is used by the dashboard {', '.join(showing[:_NAMES_IN_ERROR_MAX])}{more}"
-            raise Refusal("conflict", f"{text}; remove those panels first, or give them their own sql")
+        check_unreferenced(context.state, self.tenant, "query", self.name)
         if SAVED_QUERIES.of(context.state).drop((self.tenant, self.name)) is None:
             raise Refusal("not_found", query_not_found_message(self.name))
 

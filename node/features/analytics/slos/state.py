@@ -16,8 +16,15 @@ from typing import Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Table
+from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Reference,
+    Refusal,
+    Table,
+)
 from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
@@ -104,14 +111,19 @@ class Slo(Struct, array_like=True, frozen=True):
 class _SloRows(TenantNamedRows[TenantNameKey, Slo]):
     __slots__ = ()
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        """Yield the workflows that the tenant's SLOs notify.
-
-        The SLO's name is omitted, because a user who can see the notified workflow may not be allowed to see the SLO.
-        """
-        for name in self.names(tenant):
-            if notify := self[tenant, name].notify:
-                yield "`notify` of an SLO", SubWorkflowCall("", *split_name(notify), BREACH_INPUT_NAMES)
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the workflows that the tenant's SLOs notify."""
+        for slo in self.names(tenant) if kind == "workflow" else ():
+            if (row := self[tenant, slo]).notify:
+                call = SubWorkflowCall("", *split_name(row.notify), BREACH_INPUT_NAMES)
+                yield Reference(
+                    call.workflow_id,
+                    "SLO",
+                    slo,
+                    row.terms.workflow,
+                    call=call,
+                    anonymous="`notify` of an SLO",
+                )
 
 
 SLOS: Final = Table("analytics_goals", "tenant TEXT, name TEXT, row BLOB", _SloRows, home="tenant")

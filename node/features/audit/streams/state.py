@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.permissions import Permission
 from node.coordinator.interface.audit import CLUSTER
 from node.coordinator.interface.state import ApplyContext, State
 from node.coordinator.interface.tables import (
@@ -14,6 +16,7 @@ from node.coordinator.interface.tables import (
     AuditDescription,
     Command,
     InternalCommand,
+    Reference,
     Refusal,
     RowLimit,
     RowMover,
@@ -126,10 +129,22 @@ class _StreamSetting(Command, frozen=True):
         return self.owner == CLUSTER
 
 
+class _StreamRows(Rows[StreamKey, AuditStream]):
+    __slots__ = ()
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the secrets with which streams authenticate."""
+        for (owner, stream), row in self.items() if kind == "secret" else ():
+            spec, permission = row.spec, Permission.AUDIT if owner == tenant else Permission.CLUSTER_ADMIN
+            for secret in filter(None, (spec.certificate_secret, spec.header_secret)):
+                if spec.secrets_of == tenant:
+                    yield Reference(secret, "audit stream", stream, permission=permission)
+
+
 STREAMS: Final = Table(
     "audit_streams",
     "tenant TEXT, name TEXT, row BLOB",
-    Rows[StreamKey, AuditStream],
+    _StreamRows,
     home="tenant",
     shared=_ClusterStreams(CLUSTER),
     mover=_StreamMover(limit=RowLimit("all_tenant_streams_max", lambda _: all_tenant_streams_max)),

@@ -9,7 +9,13 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.rules import Transition, can_pass_gate, pass_gate
 from node.coordinator.interface.state import ApplyContext, Execution, Gate, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    report_deletion,
+)
 from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.table import (
     BUDGETS,
@@ -91,6 +97,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
     def apply(self, context: ApplyContext) -> None:
         if BUDGETS.of(context.state).drop(self.key) is None:
             raise Refusal("not_found", budget_not_found_message(self.key))
+        report_deletion(context.state, self.key[0], "budget", budget_id(self.key))
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteBudget", budget_id(self.key), of_cluster=True)

@@ -11,8 +11,8 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.tables import RowMover, Table, VersionedRows
+from node.coordinator.interface.state import Execution, State
+from node.coordinator.interface.tables import Reference, RowMover, Table, VersionedRows
 from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
 from thaiyyal.api.workflows.names import split_name
@@ -165,13 +165,18 @@ class Budgets(VersionedRows[BudgetKey, Budget]):
         if not self.waiting[queue_key]:
             del self.waiting[queue_key]
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
         """Yield the `notify` workflows that the tenant's budgets start."""
-        for key in self.of_tenant(tenant):
+        for key in self.of_tenant(tenant) if kind == "workflow" else ():
             if notify := self[key].terms.notify:
-                yield (
-                    "`notify` of a budget",
-                    SubWorkflowCall("", *split_name(notify), frozenset(NOTICE_INPUTS)),
+                call = SubWorkflowCall("", *split_name(notify), frozenset(NOTICE_INPUTS))
+                yield Reference(
+                    call.workflow_id,
+                    "budget",
+                    budget_id(key),
+                    key[1],
+                    call=call,
+                    anonymous="`notify` of a budget",
                 )
 
     def target_version(self, tenant: str, name: str) -> object:

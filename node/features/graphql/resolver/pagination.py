@@ -67,6 +67,7 @@ PAGED: Final = {
     "getHistory": PaginationSpec("events", _by("seq"), next="next_after", after="after"),
     "listCalls": PaginationSpec("calls", _by("number"), next="next_after", after="after"),
     "listDeadLetters": PaginationSpec("dead_letters", _by("id")),
+    "listProjectResources": PaginationSpec("items", lambda item: f"{item.get('kind')} {item.get('name')}"),
     "listTenants": PaginationSpec("tenants", _by("tenant")),
     "listWorkflows": PaginationSpec("workflows", _by("id")),
     "listWorkflowVersions": PaginationSpec("versions", _by("version"), next="next_before", after="before"),

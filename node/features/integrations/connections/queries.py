@@ -10,14 +10,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, json
 
-from node.authorization.evaluator import PolicyResource
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in, types_in
 from node.coordinator.interface.runtime import scan_in_chunks
-from node.errors import Conflict, NotFound, RequestInvalid
+from node.errors import NotFound, RequestInvalid
 from node.features.integrations.connections import state
 from node.json_fields import Count
-from node.tenants import name_of
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
@@ -30,7 +28,7 @@ users_named_max: Final = 100
 class ConnectionUsers(Struct, array_like=True):
     """The workflows and schedules that use a connection.
 
-    `others` counts those that exceed the limit or that the caller may not see.
+    `others` counts other kinds of users, and those that exceed the limit or that the caller may not see.
     """
 
     workflows: list[str] = []
@@ -105,16 +103,8 @@ class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         await leader.commands.read_barrier()
         _reject_file_client(leader, self.tenant, self.name)
-        if not self.force and (self.tenant, "connection", self.name) in leader.state.vault.rows:
-            users = (await _users_of(leader, self.tenant, [self.name]))[self.name]
-            named = [f"workflow {id}" for id in users.workflows] + [
-                f"schedule {id}" for id in users.schedules
-            ]
-            more = len(named[5:]) + users.others
-            if who := ", ".join(named[:5] + [f"{more} more"] * (more > 0)):
-                raise Conflict(
-                    f"the connection {self.name} is used by {who}; change these first, or delete it with --force"
-                )
+        if (self.tenant, "connection", self.name) in leader.state.vault.rows:
+            await leader.dependents.check_unused(self.tenant, "connection", self.name, force=self.force)
         try:
             await leader.commands.propose(state.DeleteConnection(self.tenant, self.name))
         except NotFound:
@@ -161,25 +151,14 @@ def _named_clients(leader: Coordinator) -> dict[str, str]:
 
 
 async def _users_of(leader: Coordinator, tenant: str, names: Collection[str]) -> dict[str, ConnectionUsers]:
-    """Return the users of each connection. Only a workflow's newest and labelled versions count."""
-    cluster_state, found = leader.state, {name: ConnectionUsers() for name in names}
-
-    def add(users: ConnectionUsers, to: list[str], name: str, workflow_id: str) -> None:
-        if len(to) < users_named_max and leader.authorizer.may_read(PolicyResource("Workflow", workflow_id)):
-            to.append(name)
+    """Return the workflows and schedules that use each connection."""
+    found = {name: ConnectionUsers() for name in names}
+    references = await leader.dependents.references(tenant, "connection", names, with_executions=False)
+    async for each in scan_in_chunks({each[:3]: each for each in references}.values()):
+        users = found[each.target]
+        named = {"workflow": users.workflows, "schedule": users.schedules}.get(each.kind)
+        if named is not None and len(named) < users_named_max and leader.dependents.may_see(each):
+            named.append(each.name)
         else:
             users.others += 1
-
-    async for key, workflow in scan_in_chunks(cluster_state.workflows.items()):
-        owner, id = name_of(key)
-        if owner == tenant and cluster_state.workflows.get(key) is workflow:
-            versions = [workflow.versions[-1], *(workflow[number] for number in workflow.labelled_versions())]
-            used = {
-                name for each in versions for name in cluster_state.definitions[each.plan].plan.connections
-            }
-            for name in used & found.keys():
-                add(found[name], found[name].workflows, id, id)
-    async for (owner, name), row in scan_in_chunks(cluster_state.more["schedules"].items()):
-        if owner == tenant and (users := found.get(getattr(row, "connection", ""))) is not None:
-            add(users, users.schedules, name, row.workflow)
     return found

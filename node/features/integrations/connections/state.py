@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from node.coordinator.interface.resources import StoredConnection, VaultRow, connection_in
 from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, encode
+from node.coordinator.interface.tables import AuditDescription, Command, Refusal, encode, report_deletion
 from node.feature_levels import CONNECTIONS_LEVEL
 
 kept_connections_max: Final = 10_000
@@ -68,6 +68,7 @@ class DeleteConnection(Command, frozen=True, tag=341):
     def apply(self, context: ApplyContext) -> None:
         _existing_connection(context, self.tenant, self.name)
         _write(context, self.tenant, self.name, {"connection": b"", "credentials": b""})
+        report_deletion(context.state, self.tenant, "connection", self.name)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("deleteConnection", self.name)

@@ -124,6 +124,8 @@ class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         if not in_doubt or (self.tenant, self.name) in CLASSES.of(leader.state):
+            if self.name not in BUILT_IN_CLASSES and (self.tenant, self.name) in CLASSES.of(leader.state):
+                await leader.dependents.check_unused(self.tenant, "data class", self.name)
             await leader.commands.propose(c.DeleteDataClass(self.tenant, self.name))
 
 

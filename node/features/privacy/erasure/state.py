@@ -17,7 +17,13 @@ from msgspec.structs import replace
 from node.coordinator.interface.executions import operation_entry
 from node.coordinator.interface.rules import Transition, terminate
 from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
+from node.coordinator.interface.tables import (
+    AuditDescription,
+    Command,
+    InternalCommand,
+    Refusal,
+    check_unreferenced,
+)
 from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure.item_rows import (
     ITEM_LOOKUP_COST,
@@ -41,13 +47,11 @@ from node.features.privacy.erasure.rows import (
     old_copies_of,
     replica_nodes,
 )
-from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS, DataClass
+from node.features.privacy.protection.data_classes import CLASSES, DataClass
 from node.features.privacy.protection.key_rows import LAST, key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold, has_keys
 from node.language.messages import BUILT_IN_CLASSES, StepError
-from node.tenants import name_of
 from node.values.classified_format import ROW_BYTES, merge_classes
-from node.values.classified_inputs import classes_in
 from node.values.key_row_format import KeyRow
 
 # ---- data classes ------------------------------------------------------------------------------------------
@@ -88,10 +92,7 @@ class DeleteDataClass(Command, frozen=True, tag=181):
             )
         if (self.tenant, self.name) not in CLASSES.of(context.state):
             raise Refusal("not_found", f"there is no class {self.name!r}")
-        if users := _workflows_with(context.state, self.tenant, self.name):
-            named = ", ".join(users[:5]) + (" …" if len(users) > 5 else "")
-            text = f"the class {self.name} is used by {named}; first delete these workflows or their classifications"
-            raise Refusal("conflict", text)
+        check_unreferenced(context.state, self.tenant, "data class", self.name)
         del CLASSES.of(context.state)[self.tenant, self.name]
 
     def audit_description(self) -> AuditDescription:
@@ -148,22 +149,6 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
 def class_names(state: State, tenant: str) -> tuple[str, ...]:
     """Return the sorted names of the tenant's data classes, including the built-in ones."""
     return merge_classes(BUILT_IN_CLASSES, [name for owner, name in CLASSES.of(state) if owner == tenant])
-
-
-def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
-    own = [
-        (name_of(key), marks)
-        for key, workflow in state.workflows.items()
-        for version in workflow.versions
-        if (marks := state.definitions[version.plan].plan.marks) is not None
-    ]
-    return sorted(
-        {
-            id
-            for (owner, id), marks in [*own, *STORED_CLASSIFICATIONS.of(state).items()]
-            if owner == tenant and name in classes_in(marks)
-        }
-    )
 
 
 def _may_be_held(state: State, row: KeyRow) -> bool:

@@ -5,12 +5,16 @@ The commands that change them are in the other components. They apply when an ex
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import Table, VersionedRows
+from node.coordinator.interface.state import State
+from node.coordinator.interface.tables import Reference, Table, VersionedRows
 from node.language.messages import BUILT_IN_CLASSES, WorkflowClassification
+from node.tenants import name_of
+from node.values.classified_inputs import classes_in
 
 
 class DataClass(Struct, array_like=True, frozen=True):
@@ -42,6 +46,21 @@ class StoredClassifications(VersionedRows[tuple[str, str], WorkflowClassificatio
     def target_version(self, tenant: str, name: str) -> object:
         row = self.get((tenant, name))
         return (row.subjects, row.inputs, row.steps) if row is not None else None
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        """Yield the data classes of the stored classifications, and of every version of the workflows."""
+        if kind != "data class":
+            return
+        declared = [
+            (name_of(key), marks)
+            for key, workflow in state.workflows.items()
+            for version in workflow.versions
+            if (marks := state.definitions[version.plan].plan.marks) is not None
+        ]
+        for user, found in (("workflow", declared), ("classification of", self.items())):
+            for (owner, id), marks in found:
+                for each in classes_in(marks) if owner == tenant else ():
+                    yield Reference(each, user, id, id, is_required=True)
 
 
 _DEFAULT_CLASS: Final = DataClass()

@@ -13,8 +13,9 @@ from node.coordinator.interface.authorization import workflow_of
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.lookups import is_workflow_classified
+from node.features.triggers.references import pinned_version
 from node.features.triggers.rows import DELIVERIES, Key, WebhookDelivery
-from node.features.triggers.run_lifecycle import SCHEDULES, pinned_version
+from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.state import DeleteRequestsCommand
 from node.features.triggers.stored_deliveries import without_request
 

@@ -14,7 +14,7 @@ from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError
 from node.api.senders.parsing import TooManyFormFields
 from node.caller import Caller
-from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.coordinator.interface.views import ExecutionView, StartRequest, digest_by_name
 from node.errors import (
     Conflict,
     Overloaded,
@@ -66,10 +66,11 @@ def check_stored(kind: str, result: ExecutionView | ThaiyyalError) -> None:
 
 
 def is_duplicate(result: ExecutionView | ThaiyyalError) -> bool:
-    """Return whether the delivery already started a run when the schedule had a different workflow."""
+    """Return whether the ID was used before with another digest: for another workflow, or for other content."""
     return isinstance(result, RequestInvalid) and result.detail_code == Conflict.code
 
 
+_ANY_CONTENT: Final = b"sent"
 _UNSCHEDULED_CLAIM: Final = RunClaim(None, None)
 
 
@@ -84,10 +85,12 @@ def start_request(
     id: str,
     claim: RunClaim = _UNSCHEDULED_CLAIM,
     secrets: Sequence[str] = (),
+    content: bytes = b"",
 ) -> StartRequest:
     """Build the start request for a delivery or event. It can be called from any thread.
 
-    `sent_id` is the sender's ID, which is used for deduplication. Raises `RequestInvalid`.
+    `sent_id` is the sender's ID, which is used for deduplication. With the digest `content`, the ID may be reused only
+    for the same content. Raises `RequestInvalid`.
     """
     definition = definition_of(found.definition)
     request = run_request(
@@ -106,8 +109,10 @@ def start_request(
         by=by,
         id=id,
     )
-    # With a constant digest, the same ID is a duplicate even if the content differs.
-    return replace(request, digest=b"sent", trace=current_trace.get())
+    # With a constant digest, the same ID is a duplicate even if the content differs. Release 0.23.0 stored that digest
+    # for all IDs.
+    known_as = (digest_by_name(request, _ANY_CONTENT),) if content else ()
+    return replace(request, digest=content or _ANY_CONTENT, known_as=known_as, trace=current_trace.get())
 
 
 async def record_rejected(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
+import json
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,6 +26,7 @@ from node.errors import (
     Conflict,
     NotFound,
     Overloaded,
+    RequestInvalid,
     ThaiyyalError,
 )
 from node.feature_levels import LEVEL_0_23
@@ -63,6 +66,16 @@ def parse_delivery(scheme: SignatureScheme | None, incoming: WebhookRequest, key
     headers = {name: value.replace(key, REDACTED) for name, value in incoming.headers.items()}
     body = incoming.body.replace(key.encode(), REDACTED.encode())
     return read_delivery(scheme, incoming.method, headers, incoming.query, body)
+
+
+def _content_digest(delivery: ParsedDelivery, token: str) -> bytes:
+    """Hash the parsed request, so that whitespace, key order and multipart boundaries make no difference.
+
+    The URL's token is the key, because a plain hash would let someone guess personal data from the stored digest.
+    """
+    content = [delivery.event[part] for part in ("method", "query", "body")]
+    text = json.dumps(content, sort_keys=True, default=lambda value: codec.encode(value).hex())
+    return hmac.digest(token.encode(), text.encode(), "sha256")
 
 
 class WebhookRun:
@@ -131,6 +144,7 @@ class WebhookRun:
                 own_id := evaluate_delivery_id(settings.deduplicate_by, read.event, incoming.headers)
             ):
                 sent_id = f"\n{own_id}"  # The IDs of senders never start with a line break.
+            is_keyed = read.has_idempotency_key and sent_id == read.id
             response = None if self._waits else self._immediate
             claim = RunClaim(
                 None,
@@ -151,6 +165,7 @@ class WebhookRun:
                 id=self._execution_id,
                 claim=claim,
                 secrets=secrets,
+                content=_content_digest(read, self._call.parameters["key"]) if is_keyed else b"",
             )
             return replace(request, is_literal=True)
 
@@ -173,6 +188,9 @@ class WebhookRun:
         if isinstance(result, Conflict):  # The run was skipped and logged, so the sender must not retry.
             return self._accepted(AcceptedDelivery(self._delivery_id, None, False)), self._immediate
         if is_duplicate(result):
+            if request.known_as:
+                text = "this Idempotency-Key was used for a delivery with another method, query, body or workflow"
+                raise RequestInvalid(f"{text}; use a different key for this request", code=Conflict.code)
             return self._accepted(AcceptedDelivery(None, None, True)), None
         if isinstance(result, NotFound):  # A 404 would look like a wrong URL.
             raise ApiError("unavailable", result.message)

@@ -13,6 +13,7 @@ from node.coordinator.interface.tables import (
     AuditDescription,
     Command,
     InternalCommand,
+    Reference,
     RowMover,
     Rows,
     Table,
@@ -66,10 +67,12 @@ class TenantHandler(Struct, frozen=True, array_like=True):
 class _SettingsRows(Rows[str, TenantHandler]):
     __slots__ = ()
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
-        if (row := self.get(tenant)) is not None and row.default:
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        if kind == "workflow" and (row := self.get(tenant)) is not None and row.default:
             call = SubWorkflowCall("", *split_name(row.default), FAILURE_HANDLER_INPUTS)
-            yield "the default failure handler", call
+            yield Reference(
+                call.workflow_id, "the default failure handler", "", call=call, is_active_trigger=True
+            )
 
 
 class _PendingRows(Rows[tuple[str, str], PendingFailure]):
@@ -93,6 +96,11 @@ class _PendingRows(Rows[tuple[str, str], PendingFailure]):
     def __delitem__(self, key: tuple[str, str]) -> None:
         super().__delitem__(key)
         self.ids[key[0]].remove(key[1])
+
+    def references(self, state: State, tenant: str, kind: str, name: str | None) -> Iterable[Reference]:
+        for id in self.ids.get(tenant, ()) if kind == "workflow" else ():
+            row = self[tenant, id]
+            yield Reference(split_name(row.handler)[0], "unhandled failure", row.execution_id, row.workflow)
 
 
 HANDLER_SETTINGS: Final = Table("failure_handlers", "tenant TEXT, row BLOB", _SettingsRows, home="tenant")

@@ -13,7 +13,7 @@ from node import clocks
 from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import ShortText
-from node.api.requests.query_parameters import Cursor, Limit
+from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import ApiError
 from node.api.responses.render import to_json_data
 from node.api.responses.replies import AnyReply, Reply
@@ -43,7 +43,7 @@ from node.features.triggers.views import ScheduleView
 from node.features.triggers.webhooks.definition import WebhookBody, to_schedule, with_webhook_path
 from node.features.triggers.webhooks.queries import DeliveryView, ListDeliveries
 from node.features.triggers.webhooks.responses import DeliveryResponseBody, TestCallResponse, WebhookResponse
-from node.json_fields import Envelope
+from node.json_fields import Doc, Envelope
 from node.language import codec
 from node.pages import Page
 
@@ -129,14 +129,17 @@ async def get_webhook(call: Call) -> WebhookResponse:
     "DELETE /v1/webhooks/{name}",
     "deleteWebhook",
     Permission.WRITE,
-    problems=(404, 409, 429, 503, 507),
+    problems=(400, 404, 409, 429, 503, 507),
     row="schedules name",
     before=_webhook_before,
 )
-async def delete_webhook(call: Call) -> None:
-    """Delete a webhook. Its URL stops working. Started executions continue, and queued ones are cancelled."""
-    call.query()
-    await call.call_leader(DeleteSchedule(call.caller.tenant, (await _webhook(call)).name))
+async def delete_webhook(
+    call: Call,
+    *,
+    force: Annotated[BooleanFlag, Doc("Delete it even if acknowledged deliveries are still queued.")] = False,
+) -> None:
+    """Delete a webhook that has no queued deliveries. Its URL stops working, and started executions continue."""
+    await call.call_leader(DeleteSchedule(call.caller.tenant, (await _webhook(call)).name, force))
 
 
 # ---- deliveries --------------------------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ from node.api.requests.bodies import (
     without_lone_surrogates,
 )
 from node.api.requests.idempotency import call_fingerprint
-from node.api.requests.query_parameters import EXACT_INTEGER_MAX, Cursor, Limit
+from node.api.requests.query_parameters import EXACT_INTEGER_MAX, BooleanFlag, Cursor, Limit
 from node.api.requests.workflow_names import (
     VERSION_QUERY,
     check_labels_supported,
@@ -319,12 +319,14 @@ async def versions(
     "DELETE /v1/workflows/{id}",
     "deleteWorkflow",
     Permission.WRITE,
-    problems=(404, 409, 429, 503, 507),
+    problems=(400, 404, 409, 429, 503, 507),
     resource="Workflow id",
 )
-async def delete(call: Call) -> None:
-    """Delete a registered workflow; executions keep their definition."""
-    await call.call_leader(DeleteWorkflowMutation(workflow_id_of(call)))
+async def delete(
+    call: Call, *, force: Annotated[BooleanFlag, Doc("Delete the workflow even if it is in use.")] = False
+) -> None:
+    """Delete a registered workflow that no trigger, other workflow or unfinished execution uses."""
+    await call.call_leader(DeleteWorkflowMutation(workflow_id_of(call), force))
 
 
 @Route(

@@ -21,7 +21,7 @@ def vault():
 
 
 def apply(vault, command):
-    command.apply(SimpleNamespace(state=SimpleNamespace(vault=vault), now=1.0))
+    command.apply(SimpleNamespace(state=SimpleNamespace(vault=vault, more={}), now=1.0))
 
 
 def put(vault, name="a", stamp="1", instead_of="", credentials=b"sealed"):

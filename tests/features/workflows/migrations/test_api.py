@@ -179,7 +179,7 @@ async def test_deleting_the_target_version_stops_the_migration_and_releases_exec
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.workflows.delete("w")
+    await node.level2.engine.workflows.delete("w", force=True)
     assert (await client.migrations.wait("w", begun.id)).outcome == transcribed("2")
     await until(lambda: not live(node)[0].is_migrating)
 

@@ -240,7 +240,7 @@ putCataloguePart listTemplates getTemplate useTemplate listMadeWorkflows getWork
 addBreakpoint listBreakpoints getBreakpoint extendBreakpoint removeBreakpoint
 importWorkflow getDrawnSample findSecrets listIntegrations installIntegration installTemplateCode
 getSuggestions lookForSuggestions getSuggestion planSuggestions trySuggestions declineSuggestion setSuggestionsAuto
-askWhatIf
+askWhatIf listProjectResources assignProjectResources getDependents
 putWebhook listWebhooks getWebhook deleteWebhook listWebhookDeliveries createWebhookTest getWebhookTest
 """
 ROUTES = {route.name: route for route in routes()}

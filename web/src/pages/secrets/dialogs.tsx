@@ -4,6 +4,7 @@ import { useState } from "react"
 import { apiPath, type Problem, send } from "../../api"
 import { CommandLine, Dialog } from "../../components/basics"
 import { TextField } from "../../components/fields/SimpleFields"
+import { DeleteForm } from "../../components/DeleteForm"
 import { Form } from "../../components/Form"
 import { SecretField } from "../../packages/SecretField"
 
@@ -108,24 +109,17 @@ export function SecretDialog({ replacing, existing, onClose }: SecretDialogProps
 }
 
 export function DeleteDialog({ secret: { name, place }, onClose }: { secret: Secret; onClose: () => void }) {
-  const remove = async () => {
-    await send("DELETE", apiPath("secrets", name))
-    return `Secret ${name} deleted`
-  }
   return (
     <Dialog title={`Delete ${name}?`} onClose={onClose}>
-      <Form work={remove} onDone={onClose}>
-        <p>
-          Steps and webhooks that use this secret will no longer be able to read it.{" "}
-          {place ? `The value at ${place} is not deleted.` : "This cannot be undone."}
-        </p>
-        <footer>
-          <button type="button" onClick={onClose}>
-            Cancel
-          </button>
-          <button className="danger">Delete</button>
-        </footer>
-      </Form>
+      <DeleteForm
+        path={apiPath("secrets", name)}
+        done={`Secret ${name} deleted`}
+        forceLabel="Revoke it now, even though it is in use"
+        onDone={onClose}
+        onCancel={onClose}
+      >
+        <p>{place ? `The value at ${place} is not deleted.` : "This cannot be undone."}</p>
+      </DeleteForm>
     </Dialog>
   )
 }

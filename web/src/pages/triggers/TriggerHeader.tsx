@@ -2,8 +2,9 @@
 
 import { Pause, Pencil, Trash2 } from "lucide-react"
 import { type ReactNode, useState } from "react"
-import { apiPath, post, send } from "../../api"
+import { apiPath, post } from "../../api"
 import { runWithToast, Dialog } from "../../components/basics"
+import { DeleteForm } from "../../components/DeleteForm"
 import { Form } from "../../components/Form"
 import { TextArea } from "../../components/fields/TextArea"
 import { go, href } from "../../route"
@@ -70,23 +71,18 @@ export function TriggerHeader({ schedule, reload, before, children }: TriggerHea
       {dialog === "pause" && <PauseDialog schedule={schedule} reload={reload} onClose={close} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${name}`} onClose={close}>
-          <Form
+          <DeleteForm
+            path={apiPath("schedules", name)}
+            done={`${label} deleted`}
+            forceLabel="Delete even though deliveries are queued"
             onDone={() => go(["triggers"])}
-            work={async () => {
-              await send("DELETE", apiPath("schedules", name))
-              return `${label} deleted`
-            }}
           >
             <p>
               {"hook" in definition.when && "Its URL stops working. "}Running executions continue, and queued
               runs are cancelled.
-              {!trigger && schedule.backlog > 0 && ` This includes its backlog of ${schedule.backlog}.`}
               {trigger?.has_positions && " Its read positions are discarded."}
             </p>
-            <footer>
-              <button className="danger">Delete</button>
-            </footer>
-          </Form>
+          </DeleteForm>
         </Dialog>
       )}
     </>

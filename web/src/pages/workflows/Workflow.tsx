@@ -2,7 +2,7 @@
 
 import { ChartColumn, History, Pencil, Play, Rocket, Trash2, Zap } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
-import { apiPath, send, type ExecutionSummary, type Workflow } from "../../api"
+import { apiPath, type ExecutionSummary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
 import { functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
@@ -14,7 +14,7 @@ import { useTriggerBoxes } from "../../graph/useTriggerBoxes"
 import { usePolling, useNow, useQuery } from "../../live"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
 import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { DeleteForm } from "../../components/DeleteForm"
 import { JsonView } from "../../components/JsonView"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
@@ -311,21 +311,14 @@ export function WorkflowPage({ id }: { id: string }) {
       {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${id}?`} onClose={() => setDialog(undefined)}>
-          <Form
+          <DeleteForm
+            path={path}
+            done="Workflow deleted"
+            button="Delete workflow"
             onDone={() => go(["workflows"])}
-            work={async () => {
-              await send("DELETE", path)
-              return "Workflow deleted"
-            }}
           >
-            <p>
-              This deletes all versions and labels of the workflow. Running executions continue with the
-              definition that they started with.
-            </p>
-            <footer>
-              <button className="danger">Delete workflow</button>
-            </footer>
-          </Form>
+            <p>This deletes all versions and labels of the workflow.</p>
+          </DeleteForm>
         </Dialog>
       )}
     </div>

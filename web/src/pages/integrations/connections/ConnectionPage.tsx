@@ -2,7 +2,7 @@
 
 import { Pencil, Trash2, X } from "lucide-react"
 import { useState } from "react"
-import { apiPath, type Problem, send } from "../../../api"
+import { apiPath, send } from "../../../api"
 import { ConnectionDialog } from "../../../connections/ConnectionDialog"
 import { updateAllowlist, type Connection } from "../../../connections/api"
 import { SavedConnectionTestResults, useConnectionTest } from "../../../connections/ConnectionTestResults"
@@ -17,8 +17,9 @@ import {
   More,
   ProblemNote,
 } from "../../../components/basics"
+import { DeleteForm } from "../../../components/DeleteForm"
 import { Form } from "../../../components/Form"
-import { CheckField, TextField } from "../../../components/fields/SimpleFields"
+import { TextField } from "../../../components/fields/SimpleFields"
 import { go, href } from "../../../route"
 import { IfPermitted, usePermission } from "../../../session"
 import { fieldLabel } from "../../editor/fields/fieldLabel"
@@ -190,37 +191,20 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
 }
 
 function RemoveDialog({ connection, onClose }: { connection: Connection; onClose: () => void }) {
-  const [isForced, setForced] = useState(false)
-  const [wasRefused, setRefused] = useState(false)
-  const remove = async () => {
-    await send("DELETE", `${apiPath("connections", connection.name)}?force=${isForced}`).catch(
-      (problem: Problem) => {
-        if (problem.status === 409) setRefused(true)
-        throw problem
-      },
-    )
-    return "Connection deleted"
-  }
   return (
     <Dialog title={`Delete connection ${connection.name}`} onClose={onClose}>
-      <Form work={remove} onDone={() => go(["connections"])}>
+      <DeleteForm
+        path={apiPath("connections", connection.name)}
+        done="Connection deleted"
+        isUsed={isUsed(connection)}
+        onDone={() => go(["connections"])}
+      >
         <p>
           The connection and its stored credentials will be deleted.
           {isUsed(connection) && " These workflows and triggers will fail without it:"}
         </p>
         {isUsed(connection) && <UsedBy connection={connection} />}
-        {(isUsed(connection) || wasRefused) && (
-          <CheckField
-            label="Delete even though it is in use"
-            value={isForced}
-            onChange={setForced}
-            required
-          />
-        )}
-        <footer>
-          <button className="danger">Delete</button>
-        </footer>
-      </Form>
+      </DeleteForm>
     </Dialog>
   )
 }
