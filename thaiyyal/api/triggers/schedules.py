@@ -259,6 +259,10 @@ class ScheduleCalls:
             Schedule, await self._connection.call("POST", _path(name, "begin"), body=body, key=body["key"])
         )
 
+    async def clear_loss(self, name: str) -> Schedule:
+        """Clear the record that a message trigger may have lost messages."""
+        return decode(Schedule, await self._connection.call("POST", _path(name, "clear-loss")))
+
     async def dry_run(
         self,
         name: str,
