@@ -122,7 +122,7 @@ class _Subscription:
     def __init__(self, connection: Mqtt, link: Link, queue_max: int, *, retained: bool) -> None:
         self._connection, self._link, self._wants_retained = connection, link, retained
         self._inbox: deque[MQTTMessage] = deque()
-        self._size = 0
+        self._size = self._unacknowledged = 0
         self._is_overrun = False
         self.warnings: set[str] = set()
         self._overflow = OverflowDetector(queue_max)
@@ -153,7 +153,8 @@ class _Subscription:
     async def next(self) -> MQTTMessage | str:
         """Return the next warning or message."""
         while not self._inbox and not self.warnings:
-            if self._is_overrun:
+            # Disconnecting before the acknowledgements would get the same messages again, possibly forever.
+            if self._is_overrun and not self._unacknowledged:
                 raise self._ended(
                     "the broker sent more messages than the prefetch limit, and will send them again"
                 )
@@ -167,6 +168,7 @@ class _Subscription:
         self._size -= _OVERHEAD_BYTES + len(message.payload)
         if message.qos and self._link.ended.done():  # Another reader may have received it by now.
             raise self._ended(self._link.ended.result())
+        self._unacknowledged += bool(message.qos)
         return message
 
     def acknowledge(self, message: MQTTMessage) -> Awaitable[None]:
@@ -182,6 +184,8 @@ class _Subscription:
         for each in acks:
             client.ack(each.mid, each.qos)
         await self._answer(client.unsubscribe(_UNUSED_TOPIC)[1])
+        self._unacknowledged -= len(acks)
+        self._has_news.set()
 
     def _on_response(self, forward: Any, *arguments: object) -> None:
         self._overflow.on_response()

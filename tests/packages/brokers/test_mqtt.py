@@ -151,9 +151,12 @@ async def test_messages_that_overflow_the_buffer_are_redelivered_unless_qos_0(
         server.send(topic, [b"dropped"], qos=0)
         await until(lambda: events.ag_frame.f_locals["subscription"].warnings)
         assert (await anext(events)).warning
-        assert await values(events, 1) == [0]
+        first, following = await anext(events), asyncio.create_task(anext(events))
+        await asyncio.sleep(0)  # The node asks for the next event before it acknowledges.
+        await first.ack()
+        assert first.value["value"] == 0
         with pytest.raises(ConnectionFailed, check=transcribed()):
-            await anext(events)
+            await following
     async with subscribed(bus, topic) as events:
         assert await values(events, 1) == [1]
 
