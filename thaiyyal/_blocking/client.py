@@ -44,8 +44,6 @@ if TYPE_CHECKING:
         ValueLineage,
     )
 if TYPE_CHECKING:
-    from thaiyyal._blocking.project import SyncProject
-
     from thaiyyal._blocking.access_control import SyncAccess
     from thaiyyal._blocking.access_sso import SyncLogins
     from thaiyyal._blocking.analytics_queries import SyncAnalytics
@@ -66,6 +64,7 @@ if TYPE_CHECKING:
     from thaiyyal._blocking.privacy_classification import SyncClassification
     from thaiyyal._blocking.privacy_erasure import SyncErasure
     from thaiyyal._blocking.privacy_subject_requests import SyncSubjectRequests
+    from thaiyyal._blocking.project import SyncProject
     from thaiyyal._blocking.regions import SyncRegions
     from thaiyyal._blocking.templates_calls import SyncTemplates
     from thaiyyal._blocking.templates_catalogues import SyncCatalogues
@@ -399,9 +398,13 @@ class SyncClient(BlockingClient):
         """
         return self._wait(self._calls.pause(execution_id, reason=reason, by=by))
 
-    def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Resume a paused execution."""
-        return self._wait(self._calls.resume(execution_id, reason=reason, by=by))
+    def resume(
+        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+    ) -> Execution:
+        """Resume a paused execution. A step that its `pause` policy has stopped runs again, as in `retry`."""
+        return self._wait(
+            self._calls.resume(execution_id, reason=reason, by=by, resend_unknown=resend_unknown)
+        )
 
     def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Immediately end an execution and the children that it waits for.
@@ -410,9 +413,17 @@ class SyncClient(BlockingClient):
         """
         return self._wait(self._calls.terminate(execution_id, reason=reason, by=by))
 
-    def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Continue a failed execution from its unfinished steps. An in-doubt write keeps its idempotency key."""
-        return self._wait(self._calls.retry(execution_id, reason=reason, by=by))
+    def retry(
+        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+    ) -> Execution:
+        """Continue a failed execution from its unfinished steps.
+
+        An in-doubt write keeps its idempotency key. If it is not repeatable, the call fails with `consent_required`
+        unless you pass `resend_unknown`.
+        """
+        return self._wait(
+            self._calls.retry(execution_id, reason=reason, by=by, resend_unknown=resend_unknown)
+        )
 
     def skip(
         self,
@@ -423,9 +434,14 @@ class SyncClient(BlockingClient):
         path: Sequence[int] = (),
         reason: str = "",
         by: str = "",
+        resend_unknown: bool = False,
     ) -> Execution:
-        """Skip a waiting or failed step, and continue with `value` as its result."""
-        return self._wait(self._calls.skip(execution_id, step, value, path=path, reason=reason, by=by))
+        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for `resend_unknown`."""
+        return self._wait(
+            self._calls.skip(
+                execution_id, step, value, path=path, reason=reason, by=by, resend_unknown=resend_unknown
+            )
+        )
 
     def resolve(
         self,
@@ -476,6 +492,7 @@ class SyncClient(BlockingClient):
         reason: str = "",
         by: str = "",
         dry_run: bool = False,
+        repeat_writes: bool = False,
         **how: Unpack[ForkFrom],
     ) -> Execution | ForkPreview:
         """Start a new execution from an earlier state of this one.
@@ -485,7 +502,8 @@ class SyncClient(BlockingClient):
         definition. With `paused`, the fork starts paused. With `dry_run`, nothing starts, and the result says which
         steps would be reused and which would run.
 
-        A fork has its own idempotency keys, so the dry run's `writes_again` may take effect twice.
+        A fork has its own idempotency keys, so a write that it repeats may take effect twice. Such a fork fails with
+        `consent_required`, unless you pass `repeat_writes`.
         """
         return cast(
             Execution | ForkPreview,
@@ -498,6 +516,7 @@ class SyncClient(BlockingClient):
                     reason=reason,
                     by=by,
                     dry_run=dry_run,
+                    repeat_writes=repeat_writes,
                     **how,
                 )
             ),

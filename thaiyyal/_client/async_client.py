@@ -18,6 +18,7 @@ import aiohttp
 from thaiyyal._aliases import with_old_names
 from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
@@ -472,9 +473,13 @@ class Client:
         """
         return await self._control_execution(execution_id, "pause", reason=reason, by=by)
 
-    async def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Resume a paused execution."""
-        return await self._control_execution(execution_id, "resume", reason=reason, by=by)
+    async def resume(
+        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+    ) -> Execution:
+        """Resume a paused execution. A step that its `pause` policy has stopped runs again, as in `retry`."""
+        return await self._control_execution(
+            execution_id, "resume", reason=reason, by=by, **consent(resend_unknown=resend_unknown)
+        )
 
     async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Immediately end an execution and the children that it waits for.
@@ -483,9 +488,17 @@ class Client:
         """
         return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
 
-    async def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
-        """Continue a failed execution from its unfinished steps. An in-doubt write keeps its idempotency key."""
-        return await self._control_execution(execution_id, "retry", reason=reason, by=by)
+    async def retry(
+        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+    ) -> Execution:
+        """Continue a failed execution from its unfinished steps.
+
+        An in-doubt write keeps its idempotency key. If it is not repeatable, the call fails with `consent_required`
+        unless you pass `resend_unknown`.
+        """
+        return await self._control_execution(
+            execution_id, "retry", reason=reason, by=by, **consent(resend_unknown=resend_unknown)
+        )
 
     async def skip(
         self,
@@ -496,12 +509,19 @@ class Client:
         path: Sequence[int] = (),
         reason: str = "",
         by: str = "",
+        resend_unknown: bool = False,
     ) -> Execution:
-        """Skip a waiting or failed step, and continue with `value` as its result."""
+        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for `resend_unknown`."""
         what = f"steps/{_quote_segment(step)}/skip"
         value = await upload_if_large(self._connection, value)
         return await self._control_execution(
-            execution_id, what, value=value, path=list(path), reason=reason, by=by
+            execution_id,
+            what,
+            value=value,
+            path=list(path),
+            reason=reason,
+            by=by,
+            **consent(resend_unknown=resend_unknown),
         )
 
     async def resolve(
@@ -553,6 +573,7 @@ class Client:
         reason: str = "",
         by: str = "",
         dry_run: bool = False,
+        repeat_writes: bool = False,
         **how: Unpack[ForkFrom],
     ) -> Execution | ForkPreview:
         """Start a new execution from an earlier state of this one.
@@ -562,9 +583,12 @@ class Client:
         definition. With `paused`, the fork starts paused. With `dry_run`, nothing starts, and the result says which
         steps would be reused and which would run.
 
-        A fork has its own idempotency keys, so the dry run's `writes_again` may take effect twice.
+        A fork has its own idempotency keys, so a write that it repeats may take effect twice. Such a fork fails with
+        `consent_required`, unless you pass `repeat_writes`.
         """
-        options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
+        options = ForkOptions(
+            inputs=inputs, results=results, reason=reason, by=by, repeat_writes=repeat_writes, **how
+        )
         return await forks.fork(self._connection, execution_id, from_step, dry_run=dry_run, **options)
 
     async def at(

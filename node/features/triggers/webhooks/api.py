@@ -12,7 +12,7 @@ from msgspec import Struct
 from node import clocks
 from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
-from node.api.requests.bodies import ShortText
+from node.api.requests.bodies import RepeatWrites, ShortText
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import ApiError
 from node.api.responses.render import to_json_data
@@ -55,6 +55,7 @@ class ResendBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of a resend. Requests with the same `key` (or Idempotency-Key header) start only one execution."""
 
     key: ShortText | None = None
+    repeat_writes: RepeatWrites = False
 
 
 class ListenBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -224,9 +225,13 @@ async def _request_and_inputs(
     row="schedules name",
 )
 async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
-    """Start a new execution with the request of a recent delivery, even a rejected one. All writes are repeated."""
+    """Start a new execution with the request of a recent delivery, even a rejected one.
+
+    If the delivery's execution may have sent a write, the response is 409 with the code `consent_required`, unless
+    `repeat_writes` is set.
+    """
     await _deliveries(call, call.parameters["id"])  # Raises `NotFound` for an unknown webhook or delivery.
-    return await start_manual_run(call, body.key, call.parameters["id"])
+    return await start_manual_run(call, body.key, call.parameters["id"], repeat_writes=body.repeat_writes)
 
 
 # ---- test calls --------------------------------------------------------------------------------------------------
