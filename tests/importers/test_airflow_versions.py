@@ -40,10 +40,10 @@ def schedule_of(made: ImportResult) -> ImportedConstruct | None:
 
 
 def scheduled_inputs(made: ImportResult, time: str = TIME) -> Any:
-    """Return the inputs of the run at `time`, whose previous run was long ago."""
+    """Return the inputs of the run at `time`, whose previous scheduled time was long ago."""
     text = made.files["a.schedule.json"]
     definition_of(text.encode())
-    schedule = {"time": time, "since": "2020-01-01T00:00:00+00:00"}
+    schedule = {"time": time, "previous": "2020-01-01T00:00:00+00:00"}
     return codec.decode(render_inputs(codec.encode(json.loads(text)["inputs"]), schedule) or b"")
 
 

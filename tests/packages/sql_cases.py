@@ -22,6 +22,7 @@ from tests.packages.servers.losing import lossy_proxy
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
+from thaiyyal.step_types import reported_doubt
 from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_kit.sql import rising, writing
 
@@ -156,6 +157,7 @@ class AnyDatabase:
         rows = [{"name": str(n)} for n in range(1200)]
         error = await failure(db.execute(sql, {"n": 2}, rows=[*rows, rows[0]]))
         assert (error.code, error.retryable) == ("constraint_violated", False)
+        assert reported_doubt(error) is False
         assert error.message.startswith("statement 1: rows[1200]: ")
         error = await failure(db.execute(f"{INSERT}; {self.numbers.format(10**11)}", rows[0]))
         assert (error.code, await db.column()) == ("result_too_large", [])

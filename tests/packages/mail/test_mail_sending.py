@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from tests.packages.failures import connection_test_error, failing
+from tests.packages.failures import connection_test_error, failing, is_in_doubt
 from tests.packages.servers.mail import MAILPIT, mailpit
 from tests.transcripts import transcribed
 from thaiyyal import File
@@ -163,8 +163,9 @@ async def test_only_a_mail_without_a_server_reply_is_in_doubt(last_words, code):
         fields = {"host": "127.0.0.1", "port": server.sockets[0].getsockname()[1], "sender": "a@example.test"}
         assert (await connection_test_error(Smtp(**fields))).field == "tls"
         async with opened(Smtp(**fields, tls="off")) as smtp:
-            with failing(code):
+            with failing(code) as caught:
                 await run_step(send, to="b@example.test", subject="a", connection=smtp)
+    assert is_in_doubt("mail.send", caught.value) == (code == "outcome_unknown")
 
 
 async def test_a_deferred_recipient_fails_the_step_before_anything_is_sent():
