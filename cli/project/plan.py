@@ -25,7 +25,6 @@ from cli.workflows.folder_plan import (
     FolderSyncOptions,
     ResourceItem,
     SyncPlan,
-    iterate_pages,
     plan_valid_workflows,
 )
 from node import clocks
@@ -47,6 +46,7 @@ from node.language.inputs import declared_inputs_of
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.integrations.connections import StoredConnection as ExistingConnection
 from thaiyyal.api.triggers.schedules import Schedule
 from thaiyyal.api.workflows.names import split_name

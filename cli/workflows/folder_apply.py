@@ -16,10 +16,10 @@ from cli.workflows.folder_plan import (
     PlanItem,
     ResourceItem,
     SyncPlan,
-    iterate_pages,
 )
 from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.layout import as_json
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import ApiError, ApprovalRequired, Client, Workflow
 
 

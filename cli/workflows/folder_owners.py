@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from cli.ui.output import abbreviate_list
-from cli.workflows.folder_plan import FolderSyncItem, FolderSyncOptions, PlanItem, SyncPlan, iterate_pages
+from cli.workflows.folder_plan import FolderSyncItem, FolderSyncOptions, PlanItem, SyncPlan
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.project import ProjectResource
 from thaiyyal.client import ApiError, Client
 

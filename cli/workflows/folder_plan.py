@@ -5,11 +5,11 @@ cli/project/plan.py adds the other resources of a project to the plan.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from cli.ui.output import abbreviate_list
 from cli.workflows.definition_files import code_of, payload_tree
@@ -30,9 +30,9 @@ from node.language.versions.calls import (
 )
 from node.language.versions.difference import DefinitionChange, Tree, diff_definitions, summarize_changes
 from node.language.versions.layout import as_json
+from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import ApiError, Client, Workflow
 
-T = TypeVar("T")
 _OWNED_KINDS: Final = ("schedule", "calendar", "connection", "budget", "access", "steps")
 SyncState = Literal[
     "unchanged",
@@ -272,17 +272,6 @@ async def plan_valid_workflows(
     if any(item.action == "delete" for item in items):
         _guard_deletions(items, folder)
     return items
-
-
-async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> AsyncIterator[T]:
-    """Yield every item of a paginated list."""
-    cursor = None
-    while True:
-        found, cursor = await page(limit=100, cursor=cursor)
-        for each in found:
-            yield each
-        if cursor is None:
-            return
 
 
 def _in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:

@@ -20,7 +20,7 @@ from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
-from thaiyyal._transport.paging import page_query
+from thaiyyal._transport.paging import get_pages, page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
 from thaiyyal.api.approvals.change_requests import ApprovalOptions, ChangeRequestWaiter
@@ -382,8 +382,8 @@ class Client:
     ) -> Mapping[str, Any]:
         """Return the resource usage of all attempts, grouped by workflow, tenant or day.
 
-        The result is `{"usage": [rows], "total": row, …}`. `since` and `until` are dates such as 2026-05-31. The
-        default is the last 30 days.
+        The result is `{"usage": [rows], "total": row, "truncated": bool, …}`. `since` and `until` are dates such as
+        2026-05-31. The default is the last 30 days.
         """
         query = {"by": by, "limit": str(limit)}
         for name, value in (("since", since), ("until", until), ("workflow", workflow), ("tenant", tenant)):
@@ -697,29 +697,18 @@ class Client:
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Return all events of an execution so far."""
-        events: list[Event] = []
-        position: int | None = after
         path = f"{await self._fixed_path(execution_id)}/history"
-        while position is not None:
-            # The node scans all earlier events for each page, so request the largest page that it allows.
-            response = await self._connection.call(
-                "GET", path, query={"after": str(position), "limit": "10000"}
-            )
-            events += [parse_event(item) for item in response["events"]]
-            position = response["next_after"]
-        return tuple(events)
+        # The node scans all earlier events for each page, so request the largest page that it allows.
+        query = {"after": str(after), "limit": "10000"}
+        pages = get_pages(self._connection, path, query, parameter="after", field="next_after")
+        return tuple([parse_event(item) async for page in pages for item in page["events"]])
 
     async def calls(self, execution_id: str, *, values: bool = True) -> tuple[FunctionCall, ...]:
         """Return the calls that a workflow function has made so far. `values` includes arguments and results."""
-        calls: list[FunctionCall] = []
         path = f"{await self._fixed_path(execution_id)}/calls"
         query = {"limit": "500", "values": str(int(values))}
-        while True:
-            response = await self._connection.call("GET", path, query=query)
-            calls += [decode(FunctionCall, item) for item in response["calls"]]
-            if response["next_after"] is None:
-                return tuple(calls)
-            query["after"] = str(response["next_after"])
+        pages = get_pages(self._connection, path, query, parameter="after", field="next_after")
+        return tuple([decode(FunctionCall, item) async for page in pages for item in page["calls"]])
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[Event]:
         """Stream the events of an execution until it ends.
@@ -921,7 +910,7 @@ class Client:
     # --- logs
 
     async def logs(self, execution_id: str, *, step: str | None = None) -> StepLines:
-        """Return the lines of all steps, or of one step. The result's `missing` says why some may be lost."""
+        """Return the lines of all steps, or of one step. The result's `missing` and `omitted` report any gaps."""
         path = f"/v1/executions/{_quote_segment(execution_id)}/logs"
         response = await self._connection.call("GET", path, query={} if step is None else {"step": step})
         return parse_step_lines(response)

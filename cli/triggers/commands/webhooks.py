@@ -36,8 +36,8 @@ from cli.triggers.arguments import (
     webhook_argument,
 )
 from cli.triggers.schedule_output import action_text, pause_text
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result, status_text
+from cli.ui.paging import note_next_page
 from node.features.triggers.webhooks.settings import METHODS, with_default_secret
 from thaiyyal.api.executions.starts import ConflictRule
 from thaiyyal.api.triggers.webhooks import Webhook, WebhookDelivery
@@ -253,6 +253,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
       thaiyyal-node webhooks list
     """
     found, more = call_with_advice(addresses, lambda client: client.webhooks.list(limit=limit, cursor=cursor))
+    note_next_page(more)
     if as_json:
         print_json({"items": [each.raw for each in found], "cursor": more})
         return
@@ -271,8 +272,6 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         for each in found
     ]
     print_table(("WEBHOOK", "WORKFLOW", "METHODS", "SIGNATURE", "STATE", "LAST"), rows)
-    if more:
-        note(f"more: {repeat_command_with('--cursor', more)}")
 
 
 @command.command("show")

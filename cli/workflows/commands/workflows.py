@@ -30,7 +30,6 @@ from cli.common.options import (
 )
 from cli.common.read_options import strong_option
 from cli.templates import origins
-from cli.ui.hints import repeat_command_with
 from cli.ui.output import (
     age_text,
     note,
@@ -41,6 +40,7 @@ from cli.ui.output import (
     report_result,
     strip_control_chars,
 )
+from cli.ui.paging import note_next_page
 from cli.workflows import releases
 from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
 from cli.workflows.definition_files import code_of, normalized_tree, payload_tree
@@ -269,6 +269,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
       thaiyyal-node workflows list
     """
     workflows, more = call_node(addresses, lambda client: client.list_workflows(limit=limit, cursor=cursor))
+    note_next_page(more)
     if as_json:
         print_json({"workflows": [_workflow_object(item) for item in workflows], "cursor": more})
         return
@@ -291,8 +292,6 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
     for made in call_node(addresses, origins.gather):
         if made["state"] == "withdrawn" and made["id"] in listed:
             note(one_line(f"{made['id']} is {origins.state_text(made)}"))
-    if more:
-        note(f"more: {repeat_command_with('--cursor', more)}")
 
 
 @command.command("show")
