@@ -44,6 +44,7 @@ from node.features.triggers.runs.incomplete_runs import (
     clear_incomplete,
     record_incomplete,
 )
+from node.features.triggers.runs.periods import end_period, retake_period, why_covered
 from node.features.triggers.runs.progress import record_run, save_progress
 from node.features.triggers.runs.schedule_index import ScheduleIndex
 from node.features.triggers.runs.waiting import needs_operator, period_of, unblock_dependents, wait_reason
@@ -98,6 +99,18 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
         # A delivery stays with the execution from which its response can be built again.
         if not any(step in x.outputs for step in t.state.definitions[x.plan].plan.responders):
             move_deliveries(t, key, x.id, successor.id)
+
+    def why_not_retried(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
+        key = x.tenant, starter.name
+        progress = SCHEDULE_PROGRESS.of(state).get(key)
+        return "" if progress is None else why_covered(state, key, progress, starter)
+
+    def retried(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Take the run's period back, so that the next run leaves it out."""
+        key = x.tenant, starter.name
+        progress = SCHEDULE_PROGRESS.of(t.state).get(key)
+        if progress is not None and progress.gaps:
+            save_progress(t, key, retake_period(t.state, progress, starter))
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
         return wait_reason(state, x, starter)
@@ -157,6 +170,7 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
                 start_failure_handler(t, key, starter.time, "failed", reason, x.id)
         else:  # The run was stopped on purpose, so dependents do not wait for it.
             abandon_failed_run(t, key, starter.time, x.id)
+        progress = end_period(t.state, key, progress, starter, is_completed=x.status == "completed")
         if progress.last is not None and progress.last.execution_id == x.id:
             progress = replace(progress, last=replace(progress.last, status=x.status, ended_at=x.finished_at))
         save_progress(t, key, progress)

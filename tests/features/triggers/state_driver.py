@@ -565,7 +565,7 @@ class ScheduleDriver:
             self.ask(q.ChangeBackfill(*id, self.one("paused", "running", "cancelled")))
         elif rows[id].status == "running":
             outlook = load_timetable(self.state, key, SCHEDULES.of(self.state)[key])
-            step = _next_step(id, rows[id], outlook, frozenset())
+            step = _next_step(id, rows[id], outlook, frozenset(), SCHEDULE_PROGRESS.of(self.state)[key])
             command = (
                 step
                 if isinstance(step, AdvanceBackfill)
