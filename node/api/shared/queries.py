@@ -196,10 +196,9 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
         return None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
-        at, require_path = self.at, isinstance(self, SendSignalToStep)
         try:
             return await leader.signals.send(
-                self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
+                self.execution_id, self.name, self.payload, key=self.key, at=self.at
             )
         except Conflict as error:
             if not in_doubt or leader.state.level >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
@@ -214,8 +213,8 @@ class SendSignalToStep(SendSignal, frozen=True, tag=8):
 
     It has its own tag, because an older leader would ignore these fields and deliver the signal to another item.
 
-    From feature level 20, `step` may be empty. Any step may then receive the signal, but an approval in a loop does so
-    only while its first iteration is the only one waiting.
+    From feature level 20, `step` may be empty. It is then the same as `SendSignal`, except that a leader of release
+    0.23.0 also checks that the signal cannot decide the wrong round of an approval.
     """
 
     step: str = ""
@@ -230,7 +229,7 @@ class SendSignalToStep(SendSignal, frozen=True, tag=8):
 class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
     """Sends a signal to the execution that a business key names now. See `commands.SignalByKey`."""
 
-    require_path: bool = False
+    require_path: bool = True  # Only a leader of release 0.23.0 reads this.
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         return await leader.signals.send(
@@ -239,7 +238,6 @@ class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
             self.payload,
             key=self.key,
             at=self.at,
-            require_path=self.require_path,
             by_key=True,
         )
 

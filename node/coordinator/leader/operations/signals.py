@@ -108,7 +108,6 @@ class SignalHandler:
         *,
         key: str | None = None,
         at: StepLocation | None = None,
-        require_path: bool = True,
         by_key: bool = False,
     ) -> ExecutionView:
         """Send an encoded value to the step that waits for signal `name`. The signal is durable on return.
