@@ -2,6 +2,6 @@
 
 Start with `deliveries.py`, which reads a webhook request. `cloud_events.py` reads CloudEvents. Before that,
 `signatures.py` authenticates the sender, and `challenges.py` responds to the URL verification of providers. `slack.py`
-builds the responses that Slack expects. `parsing.py` decodes headers, forms and bodies for all of them.
+and `twilio.py` build the responses that those senders expect. `parsing.py` decodes headers, forms and bodies.
 `hmac_schemes.py` validates the descriptions of custom signature schemes.
 """

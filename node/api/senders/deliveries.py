@@ -35,10 +35,9 @@ delivery_id_chars_max: Final = 200
 _MAY_BE_JSON: Final = frozenset({"", "text/plain", "text/json", FORM})
 """The content types that clients use by default, even for JSON. Amazon SNS always does."""
 _CREDENTIALS: Final = re.compile("authorization|cookie|token|secret|password|api-?key")
-_SHOPIFY_ID_HEADERS: Final = (
-    ("x-shopify-event-id", "x-shopify-topic"),  # one event is delivered once for each of its topics
-    ("x-shopify-webhook-id",),
-)
+_SHOPIFY_EVENT: Final = ("x-shopify-event-id", "x-shopify-topic")
+"""All deliveries that one action of a merchant causes share the event's id, so it is only a fallback."""
+_SHOPIFY_ID_HEADERS: Final = (("x-shopify-webhook-id",), _SHOPIFY_EVENT)
 _TWILIO_ID_HEADERS: Final = (("i-twilio-idempotency-token",),)
 _ID_HEADERS_BY_SCHEME: Final = {
     "shopify": _SHOPIFY_ID_HEADERS,
@@ -92,6 +91,12 @@ def read_delivery(
     if id is None and not isinstance(scheme, str) and (key := headers.get("idempotency-key")):
         return ParsedDelivery(_bounded_id(key), event, has_idempotency_key=True)
     return ParsedDelivery(id, event)
+
+
+def id_in_0_23(id: str | None, headers: Mapping[str, str]) -> str | None:
+    """Return the id that release 0.23.0 gives a delivery, which prefers Shopify's event to its webhook id."""
+    events = _header_ids(headers, [_SHOPIFY_EVENT]) if id == headers.get("x-shopify-webhook-id", "") else []
+    return _bounded_id(events[0]) if events else id
 
 
 def _parse_content(body: bytes, content_type: str) -> Value:

@@ -7,6 +7,7 @@ import hmac
 import http.client
 import json
 import time
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 from typing import Any
@@ -352,6 +353,35 @@ def test_a_failure_is_reported_only_if_it_prevents_a_respond_step(cluster: Clust
     id = call(to.url, {}, key).json()["execution_id"]
     eventually(lambda: status_of(cluster, id) == "failed")
     assert call(to.url, {}, key).status == 202
+
+
+def test_shopify_deliveries_of_one_event_each_run_once(cluster: Cluster) -> None:
+    to = webhook(cluster, signature="shopify", secret="shared")
+
+    def execution_of(id: str) -> str:
+        body = json.dumps({"product": id}).encode()
+        headers = {
+            "X-Shopify-Hmac-Sha256": b64encode(hmac.digest(b"shared", body, "sha256")).decode(),
+            "X-Shopify-Event-Id": "98",
+            "X-Shopify-Topic": "products/update",
+            "X-Shopify-Webhook-Id": id,
+        }
+        return call(to.url, body, headers).json()["execution_id"]
+
+    first, second, repeated = map(execution_of, "aba")
+    assert first == repeated != second
+    assert result(cluster, second)["request"]["body"] == {"product": "b"}
+
+
+def test_twilio_gets_twiml(cluster: Cluster) -> None:
+    headers = {"X-Twilio-Signature": "a", "Content-Type": "application/x-www-form-urlencoded"}
+    reply = call(webhook(cluster).url, b"Body=Hi", headers)
+    assert (reply.status, reply.headers.get_content_type()) == (200, "text/xml")
+    assert reply.body.endswith(b"?><Response/>")
+    twiml = "<Response><Message>{{ inputs.request.body.Body }}</Message></Response>"
+    to = webhook(cluster, respond(headers={"Content-Type": "text/xml"}, body=twiml))
+    reply = call(to.url, b"Body=%3CRedirect%3E", headers)
+    assert reply.body == b"<Response><Message>&lt;Redirect&gt;</Message></Response>"
 
 
 def test_a_value_cannot_inject_a_header_and_html_cannot_run_scripts(cluster: Cluster) -> None:

@@ -15,8 +15,8 @@ from node.api.connections import error_reply
 from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import Reply
-from node.api.senders import slack
-from node.api.senders.deliveries import ParsedDelivery, read_delivery
+from node.api.senders import slack, twilio
+from node.api.senders.deliveries import ParsedDelivery, id_in_0_23, read_delivery
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
 from node.caller import Caller
@@ -29,7 +29,7 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
 )
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.queries import (
     AwaitDeliveryOutcome,
@@ -98,8 +98,10 @@ class WebhookRun:
         self._execution_id = new_execution_id()
         self._delivery_id = self._execution_id[2:]
         self._is_interactive = slack.is_interactive(incoming.headers)
+        self._needs_twiml = twilio.is_from_twilio(incoming.headers) and settings.status != 204
+        is_own_format = self._is_interactive or self._needs_twiml
         self._immediate = (
-            DeliveryResponse(200) if self._is_interactive else DeliveryResponse(settings.status, "accepted")
+            DeliveryResponse(200) if is_own_format else DeliveryResponse(settings.status, "accepted")
         )
         self._waits = (settings.answer or webhook.may_respond) and not webhook.is_paused
         wait_s = slack.RESPONSE_WAIT_S if slack.is_from_slack(incoming.headers) else RESULT_WAIT_S
@@ -127,6 +129,7 @@ class WebhookRun:
         settings, incoming, webhook = self._settings, self._incoming, self._webhook
         names = settings.secrets
         secrets = list(self._call.node.vault.secrets(self._by.tenant, names).values()) if names else []
+        is_upgraded = self._call.node.level() >= LEVEL_0_24  # Until then, a retry may reach an older node.
 
         def build() -> StartRequest:
             """Do all the work that grows with the size of the body, including freeing the parsed value."""
@@ -137,7 +140,7 @@ class WebhookRun:
                 stored = b""
             if stored and encryptor is not None:
                 stored = encryptor.encrypt(stored)
-            sent_id = read.id
+            sent_id = read.id if is_upgraded else id_in_0_23(read.id, incoming.headers)
             if settings.skips_signature(incoming.method):  # It must not use up the ID of a signed delivery.
                 sent_id = None
             elif settings.deduplicate_by is not None and (
@@ -249,6 +252,8 @@ class WebhookRun:
     def _accepted(self, accepted: AcceptedDelivery) -> Reply:
         if self._is_interactive:
             return slack.acknowledgement(is_skipped=accepted.execution_id is None and not accepted.repeated)
+        if self._needs_twiml:
+            return twilio.acknowledgement()
         return accepted_reply(self._settings.status, accepted)
 
     async def _record(self, sent: DeliveryResponse) -> None:

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from node.api.senders.deliveries import ParsedDelivery, delivery_id_chars_max, read_delivery
+from node.api.senders.deliveries import ParsedDelivery, delivery_id_chars_max, id_in_0_23, read_delivery
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
 from node.language.values import Bytes
@@ -139,7 +139,7 @@ SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
                 "x-shopify-webhook-id": "b5",
             },
             b"{}",
-            "98880550 orders/paid",
+            "b5",
         ),
         (None, {"ce-id": "A-1", "ce-source": "/shop"}, b"{}", "/shop A-1"),
         (None, {}, b'{"specversion": "1.0", "id": "A-1", "source": "/shop"}', "/shop A-1"),
@@ -188,6 +188,13 @@ def test_a_preset_uses_only_the_delivery_id_of_its_provider(
     others = {"idempotency-key": "7", "x-github-delivery": "8"}
     assert deliver(headers=others | headers, scheme=scheme).id == id_
     assert deliver(headers=others, scheme=scheme).id is None
+
+
+def test_a_cluster_that_is_being_upgraded_uses_the_ids_of_the_older_nodes() -> None:
+    headers = {"x-shopify-webhook-id": "b5", "x-shopify-event-id": "98", "x-shopify-topic": "orders/paid"}
+    assert id_in_0_23(deliver(headers=headers, scheme="shopify").id, headers) == "98 orders/paid"
+    assert id_in_0_23("b5", {"x-shopify-webhook-id": "b5"}) == "b5"
+    assert id_in_0_23(deliver(headers=headers, scheme="github").id, headers) is None
 
 
 def test_a_long_or_unprintable_id_is_hashed() -> None:
