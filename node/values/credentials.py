@@ -81,7 +81,7 @@ _PLAIN_TOKENS: Final = frozenset(
         "idempotency",
     }
 )
-_PLACEHOLDER: Final = re.compile(r"(?:\w+ )?(?:\*{3}|\[[a-z][\w., -]*\]|\{\{[^}]*\}\})")
+_PLACEHOLDER: Final = re.compile(r"true|false|(?:\w+ )?(?:\*{3}|\[[a-z][\w., -]*\]|\{\{[^}]*\}\})")
 _SCHEME: Final = re.compile(r"(?:bearer|basic|token) +(\S+)", re.IGNORECASE)
 
 
@@ -208,7 +208,7 @@ def _forms_of(text: str) -> Iterable[bytes]:
 
 
 def _is_placeholder(text: str) -> bool:
-    """Return whether a text is a mask, a redacted secret or a template."""
+    """Return whether a text is a flag, a mask, a redacted secret or a template."""
     return _PLACEHOLDER.fullmatch(text) is not None
 
 

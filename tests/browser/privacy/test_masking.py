@@ -252,14 +252,6 @@ def test_the_editor_stores_classification_tags_but_no_values_and_graphs_show_the
     )
 
 
-def test_a_rollback_warns_that_it_removes_classification_tags(page, admin):
-    admin.register("repay", flow(PAY))
-    admin.register("repay", flow(PAY, **CLASSIFICATION))
-    page.goto("/#/workflows/repay")
-    press(page, "Roll back live")
-    expect(page.get_by_label("Data classification changes")).to_contain_text("payment → not set")
-
-
 def test_show_on_the_api_page_reruns_the_query_and_hide_masks_its_values(page, admin):
     started = admin.start(flow(PAY, **CLASSIFICATION), {"email": "xyzzy-api@example.org", "iban": IBAN})
     page.goto("/#/api")

@@ -47,6 +47,7 @@ def test_a_token_in_unparsed_text_is_masked(text: str) -> None:
         {"headers": {"idempotency-key": SECRET, "x-hub-signature-256": SECRET, "x-auth-user": SECRET}},
         {"query": {"page_token": SECRET, "key": "PROJ-7", "sort_key": SECRET, "author": "ann", "code": "DE"}},
         {"headers": {"Authorization": "Bearer [secret API]"}, "access_token": "{{ secrets.API }}"},
+        {"headers": {"access-control-allow-credentials": "true", "x-ratelimit-remaining-tokens": "149984"}},
         [27648.0, 1744830464.0, f"next_page_token={SECRET}", "x" * 300],
     ],
 )

@@ -24,7 +24,7 @@ from node.coordinator.state.resources.workflows import (
     equivalent_plans_max,
 )
 from node.coordinator.state.state import State, StoredDefinition, decode_control
-from node.feature_levels import LABELS_LEVEL
+from node.feature_levels import LABELS_LEVEL, LEVEL_0_24
 from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
@@ -304,5 +304,8 @@ class Configure(InternalCommand, frozen=True, tag=13):
     limits: Limits
 
     def apply(self, t: Transition) -> CommandResponse:
+        longer_s = self.limits.payloads.history_keep_s - t.state.limits.payloads.history_keep_s
+        if longer_s > 0 and t.state.level >= LEVEL_0_24:
+            t.state.payloads.extend_retention(longer_s)
         t.state.limits = self.limits
         return None

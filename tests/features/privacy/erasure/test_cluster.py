@@ -14,10 +14,13 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
+from msgspec import msgpack
 
+from node.coordinator.state.resources.payloads import PayloadRow
 from node.features.audit.log.verification.export_verifier import read_authorities
 from node.features.privacy.erasure.receipts import verify_receipt
 from node.values.key_row_format import decode_row
+from node.values.references import object_path
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.rigs.classified_data import Person, flow, node_options, step
 from tests.waiting import eventually
@@ -65,6 +68,15 @@ def stored_row(node, execution):
     return found and decode_row(found[0])
 
 
+def first_chunk(node, upload):
+    with closing(sqlite3.connect(f"file:{node.data_dir}/live.db?mode=ro", uri=True)) as live:
+        name = bytes.fromhex(upload["payload"])
+        [row] = live.execute("SELECT row FROM payloads WHERE hash = ?", (name,)).fetchone()
+    return object_path(
+        node.data_dir / "payloads/objects", msgpack.decode(row, type=PayloadRow).manifest.chunks[0]
+    )
+
+
 def files_with(cluster, *needles):
     found = []
     for path in filter(Path.is_file, cluster.directory.rglob("*")):
@@ -84,7 +96,9 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
     ended = [admin.run("ends", {"email": who}) for _ in range(ENDED)]
     bystander = admin.run("ends", {"email": "other@example.org"})
     row = eventually(lambda: stored_row(leader, live), what="a flush")
-    secrets = row.seed, row.subjects, who.encode()
+    assert files_with(cluster, who.encode()) == []
+    chunk = eventually(lambda: first_chunk(leader, upload), what="the upload's row")
+    secrets = row.seed, row.subjects, eventually(chunk.read_bytes)[-32:]  # The upload is encrypted.
     assert all(files_with(cluster, each) for each in secrets)
 
     body, once = {"subject": who, "why": moment, "now": True}, {"Idempotency-Key": moment.replace(" ", "-")}

@@ -473,6 +473,9 @@ class Unreadable:
     def may_have_marks(self, tenant: str, **_: bool) -> bool:
         return False
 
+    async def mask_credentials(self, values: list[bytes], tenant: str, **_: Any) -> list[bytes]:
+        return values
+
     async def answer(self, found: Any, values: list[bytes], tenant: str, **_: bool) -> Any:
         if any(value == ENCRYPTED for value in values):
             raise KeyMissing("this node has no key")

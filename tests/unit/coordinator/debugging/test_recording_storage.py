@@ -75,7 +75,7 @@ class Cluster:
 
     def voter(self, name, **settings):
         """Open a voter. Reopening an existing one loses its unflushed data, as a kill would."""
-        self.voters.append(Voter(self, name, Settings(**settings)))
+        self.voters.append(Voter(self, name, Settings(**{"recordings_keep_s": 7 * DAY_S, **settings})))
         return self.voters[-1]
 
 
