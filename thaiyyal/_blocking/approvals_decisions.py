@@ -8,6 +8,7 @@ from typing import Any
 
 from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
+from thaiyyal._transport.paging import Listing
 from thaiyyal.api.approvals.decisions import (
     Approval,
     ApprovalCalls,
@@ -25,11 +26,12 @@ class SyncApprovals(BlockingCalls):
 
     _calls: ApprovalCalls
 
-    def list(self, *, all: bool = False) -> tuple[tuple[ChangeRequest, ...], tuple[Approval, ...]]:
-        """Return the caller's newest 200 change requests and newest 200 approvals.
+    def list(self, *, all: bool = False) -> tuple[Listing[ChangeRequest], Listing[Approval]]:
+        """Return all of the caller's change requests and approvals, newest first.
 
         These are the requests that the caller sent or can approve, and the approvals that the caller may decide. `all`
-        includes requests that have ended.
+        includes requests that have ended. A cluster below feature level 21 returns only 200 of each, and `truncated` is
+        then true.
         """
         return self._wait(self._calls.list(all=all))
 

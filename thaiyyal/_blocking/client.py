@@ -324,8 +324,8 @@ class SyncClient(BlockingClient):
     ) -> Mapping[str, Any]:
         """Return the resource usage of all attempts, grouped by workflow, tenant or day.
 
-        The result is `{"usage": [rows], "total": row, …}`. `since` and `until` are dates such as 2026-05-31. The
-        default is the last 30 days.
+        The result is `{"usage": [rows], "total": row, "truncated": bool, …}`. `since` and `until` are dates such as
+        2026-05-31. The default is the last 30 days.
         """
         return self._wait(
             self._calls.usage(by=by, since=since, until=until, workflow=workflow, tenant=tenant, limit=limit)
@@ -772,7 +772,7 @@ class SyncClient(BlockingClient):
         )
 
     def logs(self, execution_id: str, *, step: str | None = None) -> StepLines:
-        """Return the lines of all steps, or of one step. The result's `missing` says why some may be lost."""
+        """Return the lines of all steps, or of one step. The result's `missing` and `omitted` report any gaps."""
         return self._wait(self._calls.logs(execution_id, step=step))
 
     def follow_logs(self, execution_id: str, *, step: str | None = None) -> Iterator[StepLine]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Never
 
 from thaiyyal._client.blocking import BlockingCalls
+from thaiyyal._transport.paging import Listing
 from thaiyyal.api.dead_letters import (
     _UNSET,
     DeadLetter,
@@ -28,8 +29,8 @@ class SyncDeadLetters(BlockingCalls):
         """Return a page of dead letters, newest first, and the cursor for the next page."""
         return self._wait(self._calls.list(limit=limit, cursor=cursor, **filters))
 
-    def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
-        """Group dead letters by similar failures, largest group first."""
+    def groups(self, *, limit: int = 100, **filters: Any) -> Listing[DeadLetterGroup]:
+        """Group dead letters by similar failures, largest first. The result's `truncated` is true if there are more."""
         return self._wait(self._calls.groups(limit=limit, **filters))
 
     def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
