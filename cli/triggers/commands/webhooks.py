@@ -17,16 +17,17 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.files import read_object
 from cli.common.options import (
     InputPairs,
     apply_registered_types,
     complete_file_path,
-    confirm,
     cursor_option,
     json_option,
     node_option,
     parse_pairs,
+    yes_option,
 )
 from cli.triggers.arguments import (
     add_file_location,
@@ -40,9 +41,9 @@ from cli.ui.output import age_text, note, one_line, print_json, print_table, rep
 from cli.ui.paging import note_next_page
 from node.features.triggers.webhooks.settings import METHODS, with_default_secret
 from thaiyyal.api.executions.starts import ConflictRule
-from thaiyyal.api.triggers.webhooks import Webhook, WebhookDelivery
+from thaiyyal.api.triggers.webhooks import Webhook
 from thaiyyal.api.workflows.names import format_pinned_name
-from thaiyyal.client import ApiError, Client
+from thaiyyal.client import ApiError, Client, Execution
 
 SECTION = "Build"
 ORDER = 25
@@ -338,44 +339,31 @@ def deliveries_command(name: str, delivery_id: str | None, addresses: list[str],
 @command.command("resend")
 @webhook_argument
 @click.argument("delivery_id", metavar="DELIVERY")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 @change_request_options
 @node_option
 @json_option
 def resend_command(name: str, delivery_id: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Start a new execution with the request of a recent delivery, and print its id.
 
-    The new execution repeats every write. To continue a failed execution instead, use `executions retry`.
+    If the new execution may repeat a write, you must confirm that, or pass --yes. To continue a failed execution
+    instead, use `executions retry`.
 
     \b
     Example:
       thaiyyal-node webhooks resend paid 019b84f0c2a17d3e5f608a41
     """
 
-    async def describe(client: Client) -> str:
-        return await _repeated_writes(client, await client.webhooks.delivery(name, delivery_id))
+    def send(is_confirmed: bool) -> Execution:
+        return call_with_advice(
+            addresses, lambda client: client.webhooks.resend(name, delivery_id, repeat_writes=is_confirmed)
+        )
 
-    if not yes:
-        confirm(f"{call_with_advice(addresses, describe)} Start a new execution?", yes)
-    execution = call_with_advice(addresses, lambda client: client.webhooks.resend(name, delivery_id))
+    execution = with_consent(send, yes)
     if as_json:
         print_json(execution.raw)
     else:
         click.echo(execution.id)
-
-
-async def _repeated_writes(client: Client, delivery: WebhookDelivery) -> str:
-    """Describe the writes of a delivery's execution. They are those that a fork from its first event would repeat."""
-    if delivery.execution_id is None:
-        return "No execution is known for this delivery."
-    try:
-        preview = await client.fork(delivery.execution_id, at=1, dry_run=True)
-    except ApiError:
-        return f"All writes of execution {delivery.execution_id} will repeat; they cannot be listed."
-    if not (count := preview.counts["writes_again"]):
-        return f"Execution {delivery.execution_id} has sent no writes so far, or has compensated them."
-    steps = ", ".join(dict.fromkeys(write.step for write in preview.writes_again))
-    return f"These steps will repeat their writes ({count} in total): {steps}."
 
 
 @command.command("pause")

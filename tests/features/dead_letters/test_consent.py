@@ -154,7 +154,9 @@ def deliver(shop, name, status, **settings):
     url = shop.node.request("PUT", f"/v1/webhooks/{name}", {"workflow": name, **settings})["url"]
 
     def send():
-        with urlopen(Request(url, b'{"id": 1}', {"Content-Type": "application/json"})) as response:
+        with urlopen(
+            Request(shop.node.address + url, b'{"id": 1}', {"Content-Type": "application/json"})
+        ) as response:
             return json.load(response)["execution_id"]
 
     return send
