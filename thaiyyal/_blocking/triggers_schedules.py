@@ -122,6 +122,10 @@ class SyncSchedules(BlockingCalls):
         """
         return self._wait(self._calls.seek(name, at, position=position, partition=partition, **options))
 
+    def clear_loss(self, name: str) -> Schedule:
+        """Clear the record that a message trigger may have lost messages."""
+        return self._wait(self._calls.clear_loss(name))
+
     def dry_run(
         self,
         name: str,
