@@ -495,7 +495,7 @@ class TenantScenario:
         for name in ("pauseAuditStream", "resumeAuditStream", "pauseAuditStream"):
             do(name, name="siem")
         do("putRules", text=NOBODY)
-        do("putRules", text="")
+        do("putRules", text="", remove_all=True)
 
     def agreements(self) -> None:
         """Create change requests. Their policies stay in place, because changing them also requires approval."""
@@ -572,7 +572,7 @@ class TenantScenario:
         do("revokeJoinToken", id=do("createJoinToken")["id"])
         do("newDataKey", tenant=self.tenant)
         do("putClusterRules", text=NOBODY)
-        do("putClusterRules", text="")
+        do("putClusterRules", text="", remove_all=True)
         for name in ("rewrapKeys", "newLinkKey", "rotateIdentityKeys", "scrubDisks", "sealAudit"):
             do(name)
         self.do("recoverAccess", self.owner)
