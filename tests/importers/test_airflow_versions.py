@@ -54,7 +54,7 @@ def scheduled_inputs(made: ImportResult, time: str = TIME) -> Any:
         (AIRFLOW_2, 'schedule="@hourly", catchup=False', "same", "2026-03-29T23:00"),
         (AIRFLOW_2, 'schedule="*/15 * * * *", catchup=False', "same", "2026-03-29T23:45"),
         (AIRFLOW_2, 'schedule="0 0 * * MON", catchup=False', "same", "2026-03-23T00:00"),
-        (AIRFLOW_2, 'schedule="0 0 * * 1-5", catchup=False', "different", "2020-01-01T00:00"),
+        (AIRFLOW_2, 'schedule="0 0 * * 1-5", catchup=False', "same", "2020-01-01T00:00"),
         (AIRFLOW_2, 'schedule="@daily"', "different", "2026-03-29T00:00"),
         (AIRFLOW_2, "schedule=timedelta(hours=6), start_date=START", "different", "2026-03-29T18:00"),
         (AIRFLOW_2, "start_date=START", "different", "2026-03-29T00:00"),

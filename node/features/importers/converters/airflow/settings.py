@@ -238,8 +238,6 @@ def _date_inputs(given: Any, when: Tree, version: Version, differences: list[str
         "data_interval_end": "{{ schedule.time }}",
     }
     if "DataInterval" in given.last if is_timetable else version == 2:
-        if start is None:
-            differences.append("After a skipped run, logical_date is the start of the skipped interval.")
         return inputs
     if version is None and not is_timetable:
         differences.append(
