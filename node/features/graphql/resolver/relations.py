@@ -394,7 +394,13 @@ class SchemaRelations:
                 "Null once the execution's history has been deleted.",
             )
         for name, operation, parameter, prop, props in (
-            ("Package", "getPackage", "name", "pin", "described versions wheels needed_by needed_total lock"),
+            (
+                "Package",
+                "getPackage",
+                "name",
+                "pin",
+                "described versions wheels needed_by needed_total in_history lock",
+            ),
             ("Draft", "getDraft", "id", "id", "workflow history"),
             ("Decision", "getDecision", "id", "id", "request before move"),
             ("Erasure", "getErasure", "id", "id", "receipt"),

@@ -26,12 +26,14 @@ def test_a_payload_expires_with_the_history_of_its_execution(
     level: int, limits: dict[str, str], days: int
 ) -> None:
     machine, settings = Machine(PLAN), with_limits(Settings(), limits)
+    machine.do(c.RaiseLevel(level))
     machine.do(c.Configure(settings.limits.at_level(level)))
     machine.do(c.PinPayload(MANIFEST.size, MANIFEST.head, b"".join(MANIFEST.chunks), 60.0))
     machine.do(c.PayloadStored(MANIFEST.reference.hash, 60.0))
     machine.do(start(PLAN, id="x", context=MANIFEST.reference.encoded()))
     machine.report(machine.state.executions["x"], 0, done(PLAN, 0))
     assert is_stored_after(machine, 6)
+    machine.do(c.RaiseLevel(LEVEL_0_24))
     machine.do(c.Configure(settings.limits.at_level(LEVEL_0_24)))
     assert is_stored_after(machine, days - 6.1)
     assert not is_stored_after(machine, 0.2)
