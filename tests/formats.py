@@ -40,6 +40,7 @@ from node.cluster.rpc import wire as engine
 from node.cluster.rpc.queries import COMMAND, Query, group_by_method, response_type_of
 from node.coordinator import change_feed, operations
 from node.coordinator import engine as views
+from node.coordinator.leader.dependents import Dependents
 from node.coordinator.leader.operations import approvals
 from node.coordinator.leader.reads.duration_cache import DurationStats
 from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
@@ -358,6 +359,7 @@ FAMILIES: Final[dict[str, Family]] = {
             due_times.ScheduleView,
             due_times.CalendarView,
             FailureHandlerView,
+            Dependents,
             DeliveryOutcome,
             DeliveryView,
             Listener,

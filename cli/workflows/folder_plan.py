@@ -387,7 +387,7 @@ async def _matching_version(client: Client, current: Workflow, tree: Tree) -> Wo
     """Return the staged, releasing or rolled-back version that equals this definition, if any."""
     special = (current.applied_version, current.releasing_version)
     async for each in iterate_pages(
-        lambda limit, cursor: client.list_workflow_versions(current.id, limit=limit, before=cursor)
+        lambda limit, cursor: client.list_workflow_versions(current.id, limit=100, before=cursor)
     ):
         if each.version != current.version and (each.turned_back or each.version in special):
             whole = await client.get_workflow(current.id, version=each.version)

@@ -115,7 +115,7 @@ class DependentFinder:
                 break
             if self.may_see(unique[key]):
                 items.append(Dependent(*key))
-        others = sum(each.count for each in unique.values()) - len(items)
+        others = sum(each.number for each in unique.values()) - len(items)
         return Dependents(items, others, not any(each.is_required for each in unique.values()))
 
     def may_see(self, reference: Reference) -> bool:
@@ -189,7 +189,7 @@ class DependentFinder:
             ):
                 used = used | {x.workflow_id}
             workflow = x.workflow_id or INLINE_SUFFIX
-            found += [Reference(name, "execution", x.id, workflow, count=count) for name in used]
+            found += [Reference(name, "execution", x.id, workflow, number=count) for name in used]
         return found
 
     async def _uses(self, plan: bytes, kind: str, names: set[str], known: dict[bytes, set[str]]) -> set[str]:

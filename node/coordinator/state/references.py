@@ -35,7 +35,7 @@ class Reference(NamedTuple):
     """A description without the name, for those who can read the target workflow but perhaps not the dependent."""
     is_active_trigger: bool = False
     """Whether the dependent would start any later workflow with the same ID, without a person's decision."""
-    count: int = 1
+    number: int = 1
     """The number of similar dependents that this one stands for."""
 
     @property

@@ -93,7 +93,9 @@ class AssignResourcesMutation(Mutation[list[tuple[str, str]]], frozen=True, tag=
     takes_ownership: bool
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> list[tuple[str, str]]:
-        things, allowed, skipped = _PolicyResources(leader, self.tenant), [], []
+        things = _PolicyResources(leader, self.tenant)
+        allowed: list[tuple[str, str]] = []
+        skipped: list[tuple[str, str]] = []
         for kind, name in self.resources:
             try:
                 leader.authorizer.check(things.of(kind, name))

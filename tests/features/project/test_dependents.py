@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 from urllib.error import HTTPError
 
 import pytest
 
+from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
+from node.features.access.egress_log.state import EgressLogRows, EgressObservation
 from node.identity.master_keys import new_key_text
 from tests.features.project.test_apply import as_author
 from tests.features.project.test_owners import ONE, calls
@@ -163,3 +166,16 @@ def test_an_audit_stream_uses_its_secret(node_with_key: EmbeddedNode) -> None:
             client.delete_secret("AUDIT_SIEM")
         client.audit.streams.delete("siem")
         client.delete_secret("AUDIT_SIEM")
+
+
+def test_a_secret_that_code_has_read_is_in_use_until_the_workflow_changes() -> None:
+    rows, workflow = EgressLogRows(), StoredWorkflow([StoredVersion(1, b"", "", "", 10.0)])
+    state: Any = SimpleNamespace(workflows={"shop/pay": workflow})
+    rows.record(
+        EgressObservation("shop", "pay", "a", "secret", False, "BANK", "BANK", (), "", 0.0, 1, "x"), 20.0
+    )
+    assert [(each.target, each.title) for each in rows.references(state, "shop", "secret", None)] == [
+        ("BANK", "workflow pay")
+    ]
+    workflow.versions.append(StoredVersion(2, b"", "", "", 30.0))
+    assert list(rows.references(state, "shop", "secret", None)) == []
