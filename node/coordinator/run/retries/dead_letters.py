@@ -37,6 +37,7 @@ from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import PauseInfo
 from node.coordinator.state.timers import TimerKey, TimerSet
+from node.feature_levels import LEVEL_0_24
 from node.language.messages import SegmentResult, StepError
 from node.language.v2.steps.code import NONDETERMINISTIC
 
@@ -82,7 +83,8 @@ def create_dead_letter(
     note_failure(t, program, attempt, error, attempt.failures + 1)
     failures, attempt.errors = attempt.errors or [], None
     step = program.last_steps[segment] if error.node is None else error.node
-    expires = t.now + limits.keep_s if kind == dl.DEAD_LETTER and limits.keep_s > 0 else 0.0
+    can_expire = kind == dl.DEAD_LETTER and not _needs_a_person(t, program, attempt, error)
+    expires = t.now + limits.keep_s if can_expire and limits.keep_s > 0 else 0.0
     dead_letter = dl.DeadLetter(
         number=number,
         kind=kind,
@@ -131,6 +133,15 @@ def create_dead_letter(
         x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
         pause_execution(t, x, program, PauseInfo(t.now, dl.BY_POLICY, why))
     return True
+
+
+def _needs_a_person(t: Transition, program: Program, attempt: Attempt, error: StepError) -> bool:
+    """Return whether a dead letter must not expire, because it is a cleanup step or an in-doubt write."""
+    level, segment = t.state.level, attempt.segment
+    return level >= LEVEL_0_24 and (
+        program.scope_of[segment] in program.handler_of
+        or (program.writes[segment] and leaves_doubt(level, program, attempt, error))
+    )
 
 
 def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | tuple[int]:
@@ -227,12 +238,16 @@ def resolve_dead_letter(
 
 def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Purge an expired dead letter. One that a `RetentionRule` retains is extended by up to a day instead."""
+    dead_letters = t.state.deadletters.letters
+    if _needs_a_person(t, program, attempt, dead_letters[attempt.dead].error):  # It predates feature level 21.
+        attempt.due = 0.0
+        dead_letters[attempt.dead] = replace(dead_letters[attempt.dead], expires=0.0)
+        return
     if not t.read_external(
         LookupKind.HOLD, lambda t, x, *_: is_retained(t.state, x) or None, x, scope, attempt
     ):
         purge_dead_letter(t, x, program, scope, attempt, by_age=True)
         return
-    dead_letters = t.state.deadletters.letters
     attempt.due = t.now + min(
         t.state.limits.dead_letters.keep_s or _RETENTION_EXTENSION_S, _RETENTION_EXTENSION_S
     )

@@ -19,6 +19,7 @@ from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.timers import TimerKey
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.dead_letters.queries import DeadLetterFilter
 from node.features.dead_letters.views import matches
 from node.language import codec
@@ -343,6 +344,20 @@ def test_an_expired_dead_letter_is_treated_as_purged():
     machine.do(c.TimerFired(x.id, 1, (), timer.key.attempt), after=30 * 86400.0)
     assert x.status == "failed"
     assert machine.state.deadletters.totals.expired == 1
+
+
+@pytest.mark.parametrize("level", [LEVEL_0_23, LEVEL_0_24])
+def test_an_in_doubt_write_never_expires_even_if_it_failed_before_the_upgrade(level):
+    plan = two_steps()
+    machine = Machine(plan)
+    machine.state.level = level
+    x = machine.start(plan)
+    machine.report(x, 0, done(plan, 0, b"\x07"))
+    machine.report(x, 1, failed("s1", "no response", code="timeout", retryable=False))
+    assert bool(dead_letters_of(machine)[0].expires) == (level == LEVEL_0_23)
+    machine.do(c.RaiseLevel(LEVEL_0_24))
+    machine.do(c.TimerFired(x.id, 1, (), machine.attempt(x, 1).number), after=31 * 86400.0)
+    assert (x.status, [each.expires for each in dead_letters_of(machine)]) == ("", [0.0])
 
 
 def test_a_redrive_clears_the_expiry_timer():

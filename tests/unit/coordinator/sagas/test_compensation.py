@@ -147,6 +147,14 @@ def test_a_failed_compensation_waits_as_a_dead_letter_and_blocks_the_earlier_one
     assert (driver.written[2:], driver.root.saga.failed) == (["undo_hotel", "undo_flight", "close"], 0)
 
 
+def test_the_dead_letter_of_a_compensation_never_expires(driver):
+    driver.start(trip())
+    driver.run(until=["pay"])
+    driver.fail("pay")
+    driver.fail("undo_hotel")
+    assert driver.state.deadletters.letters[only_dead_letter(driver)].expires == 0
+
+
 def test_a_purged_compensation_is_recorded_as_failed_and_the_others_continue(driver):
     driver.start(trip())
     driver.run(until=["pay"])
