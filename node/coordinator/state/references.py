@@ -6,14 +6,13 @@ and refuses to delete a resource that has any (leader/dependents.py).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from node.coordinator.state.refusal import Refusal
 
 if TYPE_CHECKING:
     from node.authorization.permissions import Permission
-    from node.coordinator.state.state import State
     from node.language.versions.calls import SubWorkflowCall
 
 
@@ -44,7 +43,16 @@ class Reference(NamedTuple):
         return f"{self.kind} {self.name}".rstrip()
 
 
-def row_references(state: State, tenant: str, kind: str, name: str | None = None) -> Iterator[Reference]:
+class FeatureTables(Protocol):
+    """The part of `State` that this module needs. It cannot import `State`, whose tables import this module."""
+
+    @property
+    def more(self) -> Mapping[str, Any]: ...
+
+
+def row_references(
+    state: FeatureTables, tenant: str, kind: str, name: str | None = None
+) -> Iterator[Reference]:
     """Yield the references of all tables to one resource, or to all of a tenant's resources of that kind."""
     for rows in state.more.values():
         for each in rows.references(state, tenant, kind, name):
@@ -53,7 +61,7 @@ def row_references(state: State, tenant: str, kind: str, name: str | None = None
 
 
 def check_unreferenced(
-    state: State, tenant: str, kind: str, name: str, *, only_required: bool = True
+    state: FeatureTables, tenant: str, kind: str, name: str, *, only_required: bool = True
 ) -> None:
     """Raise `Refusal` inside `apply` if a row has started to use the resource since the leader's check."""
     if any(each.is_required or not only_required for each in row_references(state, tenant, kind, name)):
@@ -62,7 +70,7 @@ def check_unreferenced(
         )
 
 
-def report_deletion(state: State, tenant: str, kind: str, name: str) -> None:
+def report_deletion(state: FeatureTables, tenant: str, kind: str, name: str) -> None:
     """Tell all tables that a resource was deleted, so that nothing of it passes to a later one with the same name."""
     for rows in state.more.values():
         rows.resource_deleted(tenant, kind, name)

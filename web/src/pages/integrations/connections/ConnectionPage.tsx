@@ -2,7 +2,7 @@
 
 import { Pencil, Trash2, X } from "lucide-react"
 import { useState } from "react"
-import { apiPath, send } from "../../../api"
+import { apiPath } from "../../../api"
 import { ConnectionDialog } from "../../../connections/ConnectionDialog"
 import { updateAllowlist, type Connection } from "../../../connections/api"
 import { SavedConnectionTestResults, useConnectionTest } from "../../../connections/ConnectionTestResults"
