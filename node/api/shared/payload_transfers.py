@@ -13,7 +13,6 @@ from node.cluster.payloads.spool_file import SpoolFile
 from node.errors import Overloaded
 from node.values.encrypted_format import for_store
 from node.values.encryption import Encryptor
-from node.values.references import CHUNK_BYTES
 
 uploads_max: Final = 32
 """The most concurrent uploads to this node. Each uses up to 64 MiB of disk, however slow it is."""
@@ -86,5 +85,5 @@ def write_with_head(head: bytes, body: SpoolFile, value: SpoolFile) -> None:
     """Write `head`, followed by the content of the file `body`, to the file `value`."""
     with body.open("rb") as source, value.open("wb") as target:
         target.write(head)
-        while chunk := source.read(CHUNK_BYTES):
+        while chunk := source.read_chunk():
             target.write(chunk)

@@ -7,44 +7,56 @@ Neither may stay readable on the disk after a crash or a deletion.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Final, Literal
 
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.values.references import CHUNK_BYTES, PayloadManifest, count_chunks, manifest_of
 
 KEY_BYTES: Final = 32
-_BLOCK_BYTES: Final = 16
+_TAG_BYTES: Final = 16
+_STORED_CHUNK_BYTES: Final = CHUNK_BYTES + _TAG_BYTES
 
 
 class SpoolStream:
-    """Reads or writes a `SpoolFile` sequentially, with AES in counter mode."""
+    """Reads or writes a `SpoolFile` sequentially. Each chunk is encrypted separately, with its number as the nonce."""
 
-    def __init__(self, file: IO[bytes], key: bytes, offset: int) -> None:
-        file.seek(offset)
-        self._file = file
-        counter = (offset // _BLOCK_BYTES).to_bytes(_BLOCK_BYTES, "big")
-        self._convert = Cipher(algorithms.AES(key), modes.CTR(counter)).encryptor().update
+    def __init__(self, file: IO[bytes], key: bytes, first_chunk: int) -> None:
+        file.seek(first_chunk * _STORED_CHUNK_BYTES)
+        self._file, self._cipher = file, AESGCM(key)
+        self._nonces = (number.to_bytes(12, "big") for number in itertools.count(first_chunk))
+        self._pending = bytearray()
 
-    def read(self, size: int = -1) -> bytes:
-        return self._convert(self._file.read(size))
+    def read_chunk(self) -> bytes:
+        """Return the next chunk, or nothing at the end of the file."""
+        stored = self._file.read(_STORED_CHUNK_BYTES)
+        return stored and self._cipher.decrypt(next(self._nonces), stored, None)
 
     def write(self, data: bytes) -> None:
         for at in range(0, len(data), CHUNK_BYTES):
-            self._file.write(self._convert(data[at : at + CHUNK_BYTES]))
+            self._pending += data[at : at + CHUNK_BYTES]
+            if len(self._pending) >= CHUNK_BYTES:
+                self.write_chunk()
 
     def writelines(self, pieces: Iterable[bytes]) -> None:
         for piece in pieces:
             self.write(piece)
 
+    def write_chunk(self) -> None:
+        """Write the next chunk of the pending bytes. Only the last one may be incomplete."""
+        if chunk := bytes(self._pending[:CHUNK_BYTES]):
+            del self._pending[:CHUNK_BYTES]
+            self._file.write(self._cipher.encrypt(next(self._nonces), chunk, None))
+
 
 class SpoolFile:
     """An encrypted temporary file, which is also a `PayloadSource`. The methods block.
 
-    Write each file only once, because a second content would reuse the key stream.
+    Write each file only once, because a second content would reuse the nonces.
     """
 
     def __init__(self, path: Path, key: bytes | None = None) -> None:
@@ -52,17 +64,20 @@ class SpoolFile:
         self.key: Final = key or os.urandom(KEY_BYTES)
 
     @contextlib.contextmanager
-    def open(self, mode: Literal["rb", "wb"], offset: int = 0) -> Iterator[SpoolStream]:
-        """Open the file at `offset`, which must be a multiple of 16. Raises `OSError`."""
+    def open(self, mode: Literal["rb", "wb"], first_chunk: int = 0) -> Iterator[SpoolStream]:
+        """Open the file. Raises `OSError`."""
         with self.path.open("rb" if mode == "rb" else "xb") as file:
-            yield SpoolStream(file, self.key, offset)
+            stream = SpoolStream(file, self.key, first_chunk)
+            yield stream
+            stream.write_chunk()
 
     def size(self) -> int:
-        return self.path.stat().st_size
+        stored = self.path.stat().st_size
+        return stored - _TAG_BYTES * -(-stored // _STORED_CHUNK_BYTES)
 
     def read_bytes(self) -> bytes:
         with self.open("rb") as file:
-            return file.read()
+            return b"".join(iter(file.read_chunk, b""))
 
     def write_bytes(self, data: bytes) -> None:
         with self.open("wb") as file:
@@ -77,5 +92,5 @@ class SpoolFile:
 
     def chunk(self, number: int) -> bytes:
         """See `PayloadSource`."""
-        with self.open("rb", number * CHUNK_BYTES) as file:
-            return file.read(CHUNK_BYTES)
+        with self.open("rb", number) as file:
+            return file.read_chunk()

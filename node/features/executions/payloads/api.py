@@ -309,7 +309,7 @@ async def _json_of(
         value.unlink()
         visible.unlink()
         with document.open("rb") as file:
-            while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES // 4):
+            while chunk := await asyncio.to_thread(file.read_chunk):
                 yield chunk
 
 
@@ -345,7 +345,7 @@ def _encode_text_file(body: SpoolFile, value: SpoolFile, size: int) -> None:
     decoder = codecs.getincrementaldecoder("utf-8")()
     with body.open("rb") as source, value.open("wb") as target:
         target.write(text_header(size))
-        while chunk := source.read(CHUNK_BYTES):
+        while chunk := source.read_chunk():
             decoder.decode(chunk)
             target.write(chunk)
         decoder.decode(b"", final=True)
