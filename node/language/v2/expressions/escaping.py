@@ -12,18 +12,23 @@ Escape = Callable[[str], str]
 
 
 class Syntax(NamedTuple):
-    """A markup language. `escape_after` returns the escape function for a value that follows the given markup."""
+    """A markup language. `escape_after` returns the escape function for a value that follows the given markup.
+
+    `shorten` returns a short text that has the same effect on later values, so that a document is scanned only once.
+    """
 
     title: str
     escape_after: Callable[[str], Escape]
+    shorten: Callable[[str], str]
     markup: re.Pattern[str]  # Matches a string literal that is meant as markup.
 
 
 _HTML_PART: Final = re.compile(
-    r"""<!--.*?(?:-->|\Z) | <!\[CDATA\[.*?(?:\]\]>|(?P<cdata>\Z))
-    | <(?:[A-Za-z/?]|\Z)(?:[^>"']|"[^"]*"|'[^']*')*(?:>|["'].*|(?P<tag>\Z))""",
+    r"""<!--.*?(?:-->|(?P<comment>\Z)) | <!\[CDATA\[.*?(?:\]\]>|(?P<cdata>\Z))
+    | <(?:[A-Za-z/?]|\Z)(?:[^>"']|"[^"]*"|'[^']*')*(?:>|(?P<double>".*)|(?P<single>'.*)|(?P<tag>\Z))""",
     re.DOTALL | re.VERBOSE,
 )
+_OPENINGS: Final = {"comment": "<!--", "cdata": "<![CDATA[", "tag": "<x", "double": '<x "', "single": "<x '"}
 _ENDS_ATTRIBUTE: Final = re.compile(r"[\s=`/]")
 _MARKDOWN_SIGN: Final = re.compile(r"[\\*`~\[\]<]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])|(?<=\{)\{")
 _MARKDOWN_BLOCK: Final = re.compile(r"^( {0,3})(?=#{1,6} |>|[-=]{2,} *$)", re.MULTILINE)
@@ -31,11 +36,17 @@ _OPEN_LINK: Final = re.compile(r"\]\([^\s)]*\Z")
 _MENTION: Final = re.compile(r"(?<![\w/=])@(?=\w)")
 
 
+def _html_opening(before: str) -> str:
+    """Return the opening of the comment, section, tag or attribute value in which the markup ends, or ""."""
+    states = ["", *[part.lastgroup or "" for part in _HTML_PART.finditer(before)]]
+    return _OPENINGS.get(states[-1], "")
+
+
 def _html_after(before: str) -> Escape:
-    states = [part.lastgroup for part in _HTML_PART.finditer(before)]
-    if states[-1:] == ["cdata"]:
+    opening = _html_opening(before)
+    if opening == _OPENINGS["cdata"]:
         return _escape_cdata
-    return _escape_unquoted if states[-1:] == ["tag"] else html.escape
+    return _escape_unquoted if opening == _OPENINGS["tag"] else html.escape
 
 
 def _escape_unquoted(text: str) -> str:
@@ -48,8 +59,13 @@ def _escape_cdata(text: str) -> str:
     return re.sub(r"(?:(?<=\])|\A)(?=>)|(?<=\])\Z", "]]><![CDATA[", text)
 
 
+def _markdown_opening(before: str) -> str:
+    """Return the opening of the link target in which the markup ends, or ""."""
+    return "](" if _OPEN_LINK.search(before[-2000:]) else ""
+
+
 def _markdown_after(before: str) -> Escape:
-    if _OPEN_LINK.search(before[-2000:]):
+    if _markdown_opening(before):
         return lambda text: quote(text, safe="%/:?#@!$&'*+,;=")
     return lambda text: _MARKDOWN_BLOCK.sub(r"\1\\", _MARKDOWN_SIGN.sub(r"\\\g<0>", text))
 
@@ -61,10 +77,13 @@ def _escape_mrkdwn(text: str) -> str:
 
 _TAG: Final = re.compile(r"""</?[A-Za-z][\w:-]*(?:[\s/>]|["']\Z)|<!|&(?:lt|gt|amp);""")
 SYNTAXES: Final[Mapping[str, Syntax]] = {
-    "html": Syntax("HTML", _html_after, _TAG),
-    "xml": Syntax("XML", _html_after, _TAG),
-    "markdown": Syntax("Markdown", _markdown_after, re.compile(r"\*\*|\]\(")),
+    "html": Syntax("HTML", _html_after, _html_opening, _TAG),
+    "xml": Syntax("XML", _html_after, _html_opening, _TAG),
+    "markdown": Syntax("Markdown", _markdown_after, _markdown_opening, re.compile(r"\*\*|\]\(")),
     "mrkdwn": Syntax(
-        "mrkdwn", lambda _: _escape_mrkdwn, re.compile(r"<(?:[@#!]|https?:|.\Z)|&(?:lt|gt|amp);")
+        "mrkdwn",
+        lambda _: _escape_mrkdwn,
+        lambda _: "",
+        re.compile(r"<(?:[@#!]|https?:|.\Z)|&(?:lt|gt|amp);"),
     ),
 }

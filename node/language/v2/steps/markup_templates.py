@@ -133,11 +133,12 @@ def _compile_text(
     for piece in pieces:
         if isinstance(piece, str):
             parts.append(piece)
+            before += piece
         else:
             # A stored version may build or escape markup in an expression, without `raw()`.
             is_markup = is_explicit(piece) or has_markup_literal(piece, syntax)
             parts.append((piece, str if is_markup else syntax.escape_after(before)))
-        before += piece if isinstance(piece, str) else "x"
+            before = syntax.shorten(before + "x")
     return lambda scope: "".join(
         [part if isinstance(part, str) else part[1](strict_text(part[0], scope)) for part in parts]
     )

@@ -18,7 +18,9 @@ from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.steps import step_type_of
 from node.language.plan import Plan, compile_plan
 from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.escaping import SYNTAXES
 from node.language.v2.expressions.scope import ExpressionScope
+from node.language.v2.steps.markup_templates import MarkupPlace, compile_markup_template
 from tests.unit.language.v2.step_runs import run_step
 from tests.unit.language.v2.test_template_values import sent
 
@@ -75,6 +77,27 @@ def test_values_in_html_are_escaped_once_unless_they_are_raw(html: str, expected
     task = rendered("task", {"step": "mail.send", "args": MAIL | {"html": html}}, LINK)
     assert (task["args"]["html"], task["args"]["subject"]) == (expected, LINK)
     assert run_step("respond", {"headers": PAGE, "body": html}, LINK)["body"] == expected
+
+
+@pytest.mark.parametrize(
+    ("markup", "expected"),
+    [
+        ("<a id=V title=V>V", "<a id=a&#32;&gt; title=a&#32;&gt;>a &gt;"),
+        ("<a id='V>V' title=\"V>V\" x=V>", "<a id='a &gt;>a &gt;' title=\"a &gt;>a &gt;\" x=a&#32;&gt;>"),
+        ("<!-- V <a V --><a V>", "<!-- a &gt; <a a &gt; --><a a&#32;&gt;>"),
+        ("<![CDATA[V V]]>V", "<![CDATA[a > a >]]>a &gt;"),
+    ],
+)
+def test_the_position_in_the_markup_carries_over_to_later_values(markup: str, expected: str) -> None:
+    body = markup.replace("V", "{{ input }}")
+    assert run_step("respond", {"headers": PAGE, "body": body}, "a >")["body"] == expected
+
+
+def test_a_document_is_not_scanned_again_for_each_value() -> None:
+    row, lengths = "<td>{{ input }}</td>", []
+    syntax = SYNTAXES["html"]._replace(escape_after=lambda before: lengths.append(len(before)) or str)
+    compile_markup_template(row * 100, MarkupPlace(syntax))
+    assert max(lengths) == len("</td><td>")
 
 
 @pytest.mark.parametrize(
