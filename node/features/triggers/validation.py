@@ -11,7 +11,7 @@ from node.api.requests.bodies import encode_raw_json
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.errors import Conflict
-from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24, PACKAGES_LEVEL
 from node.feature_requirements import FUNCTION_LEVELS
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
@@ -57,6 +57,8 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
         expressions.append(compile_expression(fields.concurrency.key))
     for name in sorted(FUNCTION_LEVELS.keys() & {each.name for one in expressions for each in one.calls}):
         call.check_level(FUNCTION_LEVELS[name], f"calls of {name}()")
+    if any("schedule.previous" in each.text for each in expressions):
+        call.check_level(LEVEL_0_24, "schedules that read `schedule.previous`")
     reads_request = any("request" in each.names for each in expressions)
     if definition.webhook is not None and (reads_request or not is_released_webhook(fields.when)):
         call.check_level(LEVEL_0_23, "these webhook settings")

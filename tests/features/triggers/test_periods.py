@@ -11,9 +11,11 @@ import pytest
 
 from node.coordinator.operations import RetryOperation, TerminateOperation
 from node.errors import Conflict
+from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backfills.queries import PlanBackfill, PutBackfill
 from node.language import codec
 from tests.features.triggers.rig import WORK, scheduled
+from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 from tests.unit.coordinator.plans import done, failed
 
@@ -129,3 +131,13 @@ async def test_fixed_periods_do_not_move_and_their_runs_can_be_retried(tmp_path)
         assert not running(c)
         await retry(c, first)
         await finish(c, "22-23")
+
+
+async def test_fixed_periods_are_refused_while_an_older_node_could_lead(tmp_path):
+    body = {"workflow": "work", "when": HOURLY, "inputs": {"from": "{{ schedule.previous }}"}}
+    async with approvals_node(tmp_path, level=LEVEL_0_23) as node:
+        status, problem = await request_as(node, "ada admins", "PUT", "/v1/schedules/daily", body)
+    assert (status, "`schedule.previous` require cluster feature level 21" in problem["detail"]) == (
+        409,
+        True,
+    )
