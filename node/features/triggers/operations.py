@@ -11,7 +11,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from node.api.call import Call
-from node.api.requests.idempotency import key_as_sent
+from node.api.requests.idempotency import idempotency_key_of, key_as_sent
 from node.api.responses.problems import invalid_value
 from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
@@ -110,6 +110,12 @@ async def start_manual_run(
         request = await build_replay_request(call, plan, delivery)
         request = replace(request, idempotency_key=key_as_sent(call, key))
     else:
+        event = None
+        if delivery is not None:
+            query = GetDelivery(
+                tenant, name, delivery, not repeat_writes, idempotency_key_of(call, key) or ""
+            )
+            event = codec.decode(await call.call_leader(query))
         secrets: list[str] = []
         if delivery is not None and definition.webhook is not None and definition.webhook.secrets:
             await call.node.vault.catch_up(tenant)
@@ -122,9 +128,7 @@ async def start_manual_run(
             time=plan.time,
             since=plan.since,
             claim=RunClaim(None, None, call.caller.subject, delivery or ""),
-            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, delivery, not repeat_writes)))
-            if delivery is not None
-            else None,
+            event=event,
             declared=plan.declared,
             secrets=secrets,
             key=key_as_sent(call, key),

@@ -172,6 +172,16 @@ def test_a_delivery_that_has_written_is_resent_only_with_consent(shop):
     assert (status(shop, resent), len(set(shop.keys("hook")))) == ("completed", 2)
 
 
+def test_a_second_resend_does_not_repeat_the_write_of_the_first(shop):
+    assert status(shop, deliver(shop, "fixed", 400)()) == "failed"
+    shop.client.register_workflow(shop.order("fixed", 200), workflow_id="fixed")
+    [delivery] = shop.client.webhooks.deliveries("fixed")
+    [resent] = {shop.client.webhooks.resend("fixed", delivery.id, key="once").id for _ in range(2)}
+    assert status(shop, resent) == "completed"
+    assert "resent before" in refusal("repeat_writes", shop.client.webhooks.resend, "fixed", delivery.id)
+    assert len(shop.keys("fixed")) == 2
+
+
 def test_a_duplicate_delivery_does_not_resend_an_in_doubt_write(shop):
     send = deliver(shop, "duplicate", 504, deduplicate_by="body.id", retry_failed=True)
     assert status(shop, send()) == "failed"

@@ -38,7 +38,7 @@ def test_a_webhook_is_created_called_inspected_and_deleted(tenant: Tenant) -> No
         row = webhooks(tenant, "deliveries", "paid")[0].split("\t")
         assert [row[0], *row[2:]] == [first["delivery"], "PUT", "201", "completed", first["execution_id"]]
         assert json.loads(webhooks(tenant, "deliveries", "paid", row[0])[0])["request"]["body"] == {"id": 7}
-        assert "(1 in total): note." in webhooks(tenant, "resend", "paid", row[0], status=2)[1]
+        assert "twice: note." in webhooks(tenant, "resend", "paid", row[0], status=2)[1]
         again = client.wait(webhooks(tenant, "resend", "paid", row[0], "--yes")[0])
         assert (again.id != first["execution_id"], again.final_output["request"]["body"]) == (True, {"id": 7})
     assert json.loads(webhooks(tenant, "pause", "paid", "--json")[0])["paused"] is not None

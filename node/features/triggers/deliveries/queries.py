@@ -13,7 +13,7 @@ from node.api.shared.writes.repeated import check_rerun
 from node.api.shared.writes.resent import InDoubtCheck
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.executions import Program
+from node.coordinator.interface.executions import SENDER_KEY_SUFFIX, Program
 from node.coordinator.interface.state import PHASE_MASK, Execution, Gate, SegmentPhase
 from node.coordinator.interface.views import RetryOperation
 from node.errors import Conflict, ConsentRequired, Forbidden, NotFound, TooLarge
@@ -22,7 +22,7 @@ from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.privacy import has_personal_data, visible_part
 from node.features.triggers.input_mapping import DeclaredInputs
-from node.features.triggers.lookups import declared_inputs, possible_plans
+from node.features.triggers.lookups import declared_inputs, possible_definitions, possible_plans
 from node.features.triggers.rows import DELIVERIES, SCHEDULE_PROGRESS, DeliveryResponse, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.stored_deliveries import may_have_been_resent, without_request
@@ -143,7 +143,8 @@ class FindSchedulesByEvent(Query[list[EventMatch]], frozen=True, tag=10):
 class GetDelivery(Query[Value], frozen=True, tag=11):
     """Returns the content of a stored webhook delivery. Raises `NotFound`.
 
-    With `refuses_repeats`, it raises `ConsentRequired` if the delivery's execution may have sent a write.
+    With `refuses_repeats`, it raises `ConsentRequired` if an execution of the delivery may have sent a write, unless
+    `idempotency_key` shows that the request is the retry of one that was accepted.
     """
 
     method = "engine.schedules"
@@ -152,6 +153,7 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
     name: str
     id: str
     refuses_repeats: bool = False
+    idempotency_key: str = ""
 
     async def execute(self, leader: Coordinator) -> Value:
         key = self.tenant, self.name
@@ -174,9 +176,26 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
                 f"{text}: only the last {retained} deliveries are stored, up to {INPUTS_BYTES_MAX} bytes each, "
                 "and only until the webhook's workflow is replaced"
             )
-        if self.refuses_repeats and row.execution_id:
-            await check_rerun(leader, row.execution_id)
+        is_retry = (self.tenant + SENDER_KEY_SUFFIX, self.idempotency_key) in leader.state.dedupe
+        if self.refuses_repeats and not is_retry:
+            self._check_first_resend(leader)
+            if row.execution_id:
+                await check_rerun(leader, row.execution_id)
         return row.event
+
+    def _check_first_resend(self, leader: Coordinator) -> None:
+        """Raise `ConsentRequired` if the workflow can write, and the delivery has been resent before."""
+        state, key = leader.state, (self.tenant, self.name)
+        body = definition_of(SCHEDULES.of(state)[key].definition).body
+        if may_have_been_resent(state, key, self.id) and any(
+            any(each.program.has_effects)
+            for each in possible_definitions(state, self.tenant, body.workflow, body.version)
+        ):
+            raise ConsentRequired(
+                "this delivery has been resent before, so a new execution would repeat any writes of that resend. "
+                f"`thaiyyal-node schedules log {self.name}` lists its execution",
+                field="repeat_writes",
+            )
 
 
 class RecordRejectedDelivery(Mutation[None], frozen=True, tag=131):
