@@ -4,6 +4,9 @@ A credential is recognized by its name (`access_token`, or `api_key` in a `query
 it to a place without that name, so the runner *marks* each string that contains a credential of its task. Readers
 without access to the data class `credential` get a mask in place of named and marked strings.
 
+Signed links and presigned URLs are recognized by their signature. An approval's link is a credential like any other,
+because it bypasses the list of approvers. The others give operators no new power, so they count only with `links`.
+
 A mark is a msgpack string header that is one size wider than necessary. Every decoder reads it as an ordinary string,
 so steps need no key, and neither does the cluster. A string of 64 KiB or more has no wider header, and is not marked.
 
@@ -56,6 +59,11 @@ _FIELD_NAME: Final = re.compile(
 )
 _IN_TEXT: Final = re.compile(rb"""oken(?:=|\\?["']: ?\\?["'])([\w.~+/%-]{8,}=*)""")
 _TEXT_NAME: Final = re.compile(rb"(?<![a-z])" + _KINDS + rb"\Z", re.IGNORECASE)
+_SLASH: Final = rb"(?:\\?/|%(?:25)*2[Ff])"  # also in JSON text and inside another URL
+_SIGNED_LINK: Final = re.compile(
+    rb"links%b[\w-]{8,64}%b\S{1,2000}?%b([\w-]{1,2000}\.)?([0-9a-f]{32})" % (_SLASH, _SLASH, _SLASH)
+)
+_PRESIGNED: Final = re.compile(rb"-Signature(?<=(?:-Amz|Goog)-Signature)(?:=|%(?:25)*3[Dd])([0-9a-f]{64,})")
 
 _WORD: Final = re.compile(r"[A-Z]?[a-z0-9]+|[A-Z]+(?![a-z])")
 _CREDENTIAL_WORD: Final = re.compile(
@@ -93,28 +101,35 @@ def may_have_credentials(value: bytes) -> bool:
         or _MARK_32 in value
         or b"\xa7headers" in value
         or b"\xa5query" in value
+        or b"links" in value
+        or b"-Signature" in value
     )
 
 
 def may_name_credentials(piece: bytes) -> bool:
     """Check a piece of a large encoded value like `may_have_credentials`, but more slowly and more precisely."""
-    return any(pattern.search(piece) for pattern in (*_MARKS, *_OBJECTS, _FIELD_END, _IN_TEXT))
+    patterns = (*_MARKS, *_OBJECTS, _FIELD_END, _IN_TEXT, _SIGNED_LINK, _PRESIGNED)
+    return any(pattern.search(piece) for pattern in patterns)
 
 
 class Credentials:
     """The credentials in some encoded values. The object is false if there are none."""
 
-    __slots__ = ("_forms", "_searched", "_texts")
+    __slots__ = ("_forms", "_links", "_searched", "_texts")
 
-    def __init__(self, named: Iterable[bytes | None], marked: Iterable[bytes] = ()) -> None:
-        """Collect the named and marked credentials of `named`, and only the marked ones of `marked`."""
+    def __init__(
+        self, named: Iterable[bytes | None], marked: Iterable[bytes] = (), *, links: bool = False
+    ) -> None:
+        """Collect all credentials of `named`, and those of `marked` that are not recognized by name."""
+        self._links = links
         found: dict[str, None] = {}
         for value in named:
             if value is not None and may_have_credentials(value):
                 for find in (_token_fields, _request_fields, _tokens_in_texts, _marked_strings):
                     found.update(dict.fromkeys(find(value)))
+                found.update(dict.fromkeys(_signatures(value, links=links)))
         for value in marked:
-            found.update(dict.fromkeys(_marked_strings(value)))
+            found.update(dict.fromkeys([*_marked_strings(value), *_signatures(value, links=links)]))
         texts = [text for text in found if text and not _is_placeholder(text)]
         texts += [scheme[1] for text in texts if (scheme := _SCHEME.fullmatch(text))]
         self._texts = frozenset([text.encode("utf-8", "replace") for text in texts])
@@ -141,10 +156,13 @@ class Credentials:
 
     def masked_text(self, text: str) -> str:
         """Return a message with the mask in place of each credential, including tokens that it names itself."""
-        if not self._forms and "oken" not in text:
+        if not (self._forms or "oken" in text or "links" in text or "-Signature" in text):
             return text
         data = given = text.encode("utf-8", "replace")
-        for form in (*self._forms, *map(str.encode, _tokens_in_texts(data))):
+        for form in (
+            *self._forms,
+            *map(str.encode, [*_tokens_in_texts(data), *_signatures(data, links=True)]),
+        ):
             data = data.replace(form, CREDENTIAL_MASK.encode())
         for whole in map(str.encode, filter(_TOKEN.fullmatch, self._searched)):  # Messages truncate values.
             while (at := data.find(whole[:_CUT_CHARS_MIN])) >= 0:
@@ -165,7 +183,12 @@ class Credentials:
 
     def _replace(self, value: bytes, by: Callable[[bytes], bytes]) -> bytes:
         texts, forms = self._texts, [form for form in self._forms if form in value]
-        if not forms and len(texts) <= _SEARCHED_MAX and not any(map(value.__contains__, texts)):
+        has_more = len(self._searched) == _SEARCHED_MAX  # There may be signatures without forms.
+        if (
+            not (forms or has_more)
+            and len(texts) <= _SEARCHED_MAX
+            and not any(map(value.__contains__, texts))
+        ):
             return value
         parts: list[bytes] = []
         last, before = 0, b""
@@ -174,9 +197,13 @@ class Credentials:
             head = 1 if 0xA0 <= first < 0xC0 else 1 + (1 << first - 0xD9) if 0xD9 <= first <= 0xDB else 0
             text = value[at + head : end] if head else b""
             # A short credential could be an ordinary word, so it counts only after its name.
-            if any(map(text.__contains__, forms)) or (
-                text in texts
-                and (len(text) >= PART_CHARS_MIN or _chars_min(before.decode("utf-8", "replace")) == 1)
+            if (
+                any(map(text.__contains__, forms))
+                or (has_more and any(_signatures(text, links=self._links)))
+                or (
+                    text in texts
+                    and (len(text) >= PART_CHARS_MIN or _chars_min(before.decode("utf-8", "replace")) == 1)
+                )
             ):
                 parts += (value[last:at], by(text))
                 last = end
@@ -189,7 +216,7 @@ NO_CREDENTIALS: Final = Credentials(())
 
 def mask_credentials(value: bytes) -> bytes:
     """Return an encoded value with its own credentials masked."""
-    return Credentials([value]).masked(value) if may_have_credentials(value) else value
+    return Credentials([value], links=True).masked(value) if may_have_credentials(value) else value
 
 
 def _with_mark(text: bytes) -> bytes:
@@ -241,6 +268,15 @@ def _tokens_in_texts(value: bytes) -> Iterator[str]:
     for found in _IN_TEXT.finditer(value):
         if _TEXT_NAME.search(value, max(0, found.start() - 16), found.start() + 4):
             yield found[1].decode()
+
+
+def _signatures(value: bytes, *, links: bool) -> Iterator[str]:
+    """Yield the signatures of approval links and, with `links`, of all other signed links and presigned URLs."""
+    for found in _SIGNED_LINK.finditer(value):
+        if links or found[1]:
+            yield found[2].decode()
+    if links:
+        yield from (found[1].decode() for found in _PRESIGNED.finditer(value))
 
 
 def _request_fields(value: bytes) -> Iterator[str]:

@@ -765,7 +765,7 @@ def _fallback_response(response: Any, error: ThaiyyalError) -> Any:
         values.append(response.error.message.encode())
     if not (
         any(ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value for value in values)
-        or Credentials(values)
+        or Credentials(values, links=True)
     ):
         return response
     return OutcomeUnknown(

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.permissions import Permission, permits
 from node.caller import DEFAULT_TENANT, current_caller
 from node.cluster.payloads.masking import ReaderKeys
 from node.cluster.payloads.offload import offload_if_large
@@ -195,7 +196,8 @@ class ValueCrypto:
         if caller is None or not caller.role or self.call_leader is None:
             return values
         size, named = sum(map(len, values)), values if by_name is None else list(compress(values, by_name))
-        found = await offload_if_large(size, lambda: Credentials(named, () if by_name is None else values))
+        others, links = () if by_name is None else values, not permits(caller, Permission.OPERATE)
+        found = await offload_if_large(size, lambda: Credentials(named, others, links=links))
         if not found or await self._reader_keys.shows_credentials(self.call_leader, tenant):
             return values
         return await offload_if_large(size, lambda: list(map(found.masked, values)))

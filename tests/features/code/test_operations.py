@@ -64,7 +64,7 @@ async def large(ctx):
 async def ask(ctx, rounds: int, at_once: bool = False):
     async def round(number):
         link = await ctx.call("set", values={"url": '{{ link("approval") }}'})
-        print(link["url"])
+        print(link["url"][::-1])  # The log would mask the link itself.
         await ctx.signal("sent")
         form = await ctx.approval(title=f"Round {number}", link=True, form={"note": {"type": "string"}})
         return form.values["note"]
@@ -75,7 +75,7 @@ async def ask(ctx, rounds: int, at_once: bool = False):
 @workflow
 async def ask_plainly(ctx):
     await ctx.call(write, "a")
-    print((await ctx.call("set", values={"url": '{{ link("approval:approval") }}'}))["url"])
+    print((await ctx.call("set", values={"url": '{{ link("approval:approval") }}'}))["url"][::-1])
     return (await ctx.approval()).approved
 
 @workflow
@@ -125,7 +125,7 @@ def post(url, body):
 
 def links(client, id, count):
     return eventually(
-        lambda: len(found := [line.text for line in client.logs(id)]) == count and found, what="links"
+        lambda: len(found := [line.text[::-1] for line in client.logs(id)]) == count and found, what="links"
     )
 
 

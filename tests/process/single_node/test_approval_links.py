@@ -306,14 +306,15 @@ def test_a_link_in_a_loop_decides_the_approval_of_its_own_item(
 
 
 def test_a_reminder_can_include_the_link_of_its_approval(process: NodeProcess, client: SyncClient) -> None:
-    mail = {"id": "mail", "type": "fail", "data": {"code": "no_mail", "message": "{{ link('boss') }}"}}
+    message = "{{ replace(link('boss'), 'links', 'LINKS') }}"  # An error would mask the link itself.
+    mail = {"id": "mail", "type": "fail", "data": {"code": "no_mail", "message": message}}
     boss = {"id": "boss", "type": "approval", "data": BOSS | {"remind": "1s"}}
     edges = [{"source": "boss", "sourceHandle": "remind", "target": "mail"}]
     id = client.start({"language": 2, "nodes": [boss, mail], "edges": edges}).id
     found = eventually(
         lambda: re.search(rf"{PUBLIC}[\w/.-]+[0-9a-f]{{32}}", repr(client.history(id))), what="it reminds"
     )
-    assert send(process, found[0], b'{"choice": "refund"}', **JSON).status == 200
+    assert send(process, found[0].replace("LINKS", "links"), b'{"choice": "refund"}', **JSON).status == 200
     assert client.wait(id, timeout_s=20).status == "completed"
 
 

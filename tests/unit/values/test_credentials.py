@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -32,6 +33,24 @@ def test_a_token_is_masked_at_any_depth_with_its_copies(name: str) -> None:
 def test_a_token_in_unparsed_text_is_masked(text: str) -> None:
     assert masked(text) == MASK
     assert Credentials(()).masked_text(text) == text.replace(SECRET, MASK)
+
+
+LINK = f"https://h/v1/links/0001a2a829a902a0/paid/{'5a' * 16}"
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        LINK,
+        LINK.replace("/", "\\/"),
+        "https://pay.example/?back=" + quote(LINK, safe=""),
+        f"https://s3.example/a?X-Amz-Expires=9&X-Amz-Signature={'5a' * 16}{'7b' * 16}",
+    ],
+)
+def test_the_signature_of_a_url_is_masked(url: str) -> None:
+    urls = [url.replace("5a" * 16, f"{number:032x}") for number in range(40)]
+    assert masked(urls) == [MASK] * 40
+    assert "5a5a" not in Credentials(()).masked_text(f"cannot call {url}.")
 
 
 @pytest.mark.parametrize(

@@ -116,6 +116,30 @@ def test_a_token_is_masked_wherever_later_steps_copy_it(node: EmbeddedNode) -> N
     assert "0123" not in json.dumps(person(node, "viewer")("POST", f"/v1/executions/{x.id}/evaluate", body))
 
 
+def test_a_viewer_gets_no_signed_link_and_an_operator_none_that_bypasses_approvers(
+    node: EmbeddedNode,
+) -> None:
+    steps = [
+        calc("signal", "link(inputs.name)"),
+        calc("decide", "link('boss')"),
+        step("say", "log", message="{{ node.signal }} {{ node.decide }}"),
+        step("boss", "approval", link=True, approvers=["jwt:boss"], show={"Link": "{{ node.signal }}"}),
+    ]
+    with node.client() as admin, client_of(node, "operator") as operator:
+        admin.register_workflow(flow(steps), workflow_id="links")
+        id = operator.start(workflow_id="links", inputs={"name": "paid"}).id
+        eventually(lambda: admin.get(id).status == "waiting")
+        signal, decide = (admin.get(id).node_results[name] for name in ("signal", "decide"))
+        assert [operator.get(id).node_results[name] for name in ("signal", "decide")] == [signal, MASK]
+        eventually(lambda: list(admin.logs(id)))
+    path = f"/v1/executions/{id}/questions/boss"
+    assert signal in json.dumps(person(node, "operator")("GET", path))
+    text = everything_about(node, id, "viewer") + json.dumps(person(node, "viewer")("GET", path))
+    assert (signal[-32:] in text, decide[-32:] in text) == (False, False)
+    with urlopen(Request(decide, b'{"approved": true}', {"Content-Type": "application/json"})) as response:
+        assert response.status == 200
+
+
 def test_a_workflow_function_reveals_no_token_from_an_earlier_turn(node: EmbeddedNode) -> None:
     with node.client() as admin, client_of(node, "operator") as operator:
         x = operator.run(workflow_id="later")

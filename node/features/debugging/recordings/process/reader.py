@@ -143,7 +143,7 @@ class ClusterRecordingReader:
                     encoded = self._unlocked(key_scopes_in(encoded)).decrypt(encoded, self._mask)
             except DecryptionFailed as error:
                 raise Unavailable(f"a value cannot be read: {error}") from None
-        found = Credentials([encoded]) if may_have_credentials(encoded) else None
+        found = Credentials([encoded], links=True) if may_have_credentials(encoded) else None
         if found and (self._masks_all or not self._shows_credentials):
             self.masked.add(CREDENTIAL_MASK)
             return found.masked(encoded)
