@@ -11,7 +11,6 @@ another node.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, cast
@@ -21,7 +20,7 @@ from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.paging import all_items
-from thaiyyal.api.backup import KEYS_HEADER, BackupSplitter
+from thaiyyal.api.backup import BackupSplitter
 from thaiyyal.models import ExpectedTime
 
 TokenRole = Literal["voter", "worker", "any"]
@@ -289,7 +288,7 @@ class ClusterCalls:
     def backup(
         self,
         *,
-        keys: Callable[[bytes], object] | None = None,
+        keys: Callable[[bytes], object] | Literal[False] | None = None,
         with_audit: bool = True,
         with_logs: bool = True,
         partition: str | None = None,
@@ -297,7 +296,8 @@ class ClusterCalls:
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
 
         Classified data in the backup can be decrypted only with a key file. If the cluster has such keys, the file is
-        passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
+        passed in chunks to the callback `keys`, such as `file.write`. Without the callback, the call then fails with
+        `conflict`, unless you omit the keys with `keys=False`.
 
         Without `with_audit`, the backup has at most the last hour of the audit log. `with_logs` includes the step logs.
 
@@ -307,17 +307,13 @@ class ClusterCalls:
         query = {"audit": str(int(with_audit)), "logs": str(int(with_logs))}
         if partition:
             query["partition"] = partition
-        if keys is None:
-            return self._backup_chunks(query, _warn_if_keys_omitted)
+        if keys is None or keys is False:
+            return self._backup_chunks(query if keys is None else {"keys": "0", **query})
         return self._backup_with_keys(BackupSplitter(keys), query)
 
-    def _backup_chunks(
-        self, query: dict[str, str], on_headers: Callable[[Mapping[str, str]], None] | None = None
-    ) -> AsyncIterator[bytes]:
+    def _backup_chunks(self, query: dict[str, str]) -> AsyncIterator[bytes]:
         # A caller that is in the wrong region for a partition must not receive its backup.
-        return self._connection.parts(
-            "/v1/cluster/backup", query=query, on_headers=on_headers, any_region="partition" not in query
-        )
+        return self._connection.parts("/v1/cluster/backup", query=query, any_region="partition" not in query)
 
     async def _backup_with_keys(
         self, splitter: BackupSplitter, query: dict[str, str]
@@ -325,10 +321,3 @@ class ClusterCalls:
         async for part in self._backup_chunks({"keys": "1", **query}):
             if rest := splitter.take(part):
                 yield rest
-
-
-def _warn_if_keys_omitted(headers: Mapping[str, str]) -> None:
-    if KEYS_HEADER in headers:
-        logging.getLogger("thaiyyal.cluster").warning(
-            "this backup lacks the keys for its classified data; save them with backup(keys=file.write)"
-        )

@@ -4,7 +4,7 @@ The backup contains executions, history, workflows, connections, the audit log, 
 It contains no node keys, members or join tokens. The keys for personal data are written to FILE.keys.
 
 It includes all partitions, except those that were created with --within. Back up each of those with --partition, in its
-region.
+region. The exit status is 1 if the backup lacks a partition that you have not named with --without-partition.
 
 The data is downloaded to FILE.part, which is renamed once it is complete and its checksum is verified.
 
@@ -58,6 +58,10 @@ _REASON_BYTES_MAX: Final = 4096
     "--with-logs/--without-logs", default=True, help="Include the step logs (the default), up to 1 GiB."
 )
 @partition_option("Back up only this partition.")
+@click.option(
+    "--without-partition", "excluded", metavar="NAME", multiple=True,
+    help="Accept that this --within partition is omitted. May be repeated.",
+)  # fmt: skip
 @node_option
 @json_option
 def command(
@@ -66,6 +70,7 @@ def command(
     with_audit: bool,
     with_logs: bool,
     partition: str | None,
+    excluded: tuple[str, ...],
     addresses: list[str],
     as_json: bool,
 ) -> None:
@@ -100,11 +105,14 @@ def command(
             with suppress(OSError):
                 each.unlink(missing_ok=True)
     print_summary(file, summary, as_json, keys=(keys, keys_summary) if keys_summary else None)
-    for name in summary.header.part.separate if summary.header.part else ():
-        note(
-            f"warning: partition {name} is not included, because its data must stay in its regions; run there: "
-            f"thaiyyal-node cluster backup FILE --partition {name}"
-        )
+    separate = summary.header.part.separate if summary.header.part else ()
+    if missing := [name for name in separate if name not in excluded]:
+        lines = [
+            f"{file} was written, but lacks partition {name}, whose data must stay in its regions; run there: "
+            f"thaiyyal-node cluster backup FILE --partition {name}, and add --without-partition {name} here"
+            for name in missing
+        ]
+        raise exits.Stop("\n".join(lines), exits.NOT_OK)
     if as_json:
         return
     if keys_summary:

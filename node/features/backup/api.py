@@ -167,8 +167,8 @@ async def backup(
     call: Call,
     *,
     keys: Annotated[
-        bool, Doc("1 sends the key file for classified data before the backup, if there is such data.")
-    ] = False,
+        bool | None, Doc("1 sends the key file for classified data before the backup, and 0 omits it.")
+    ] = None,
     audit: Annotated[bool, Doc("0 omits the audit log, except for its newest records.")] = True,
     logs: Annotated[bool, Doc("0 omits the step logs.")] = True,
     partition: Annotated[str, Doc("Back up only this partition, on a node in its regions.")] = "",
@@ -176,8 +176,8 @@ async def backup(
     """Download a consistent backup of the running cluster.
 
     If the backup fails midway, the download is aborted and has no checksum. Classified data in a backup can be
-    decrypted only with a key file. If there is one and it was not requested, the response has
-    `X-Thaiyyal-Keys: left-out`.
+    decrypted only with a key file. If there is one, a request without `keys` gets 409, and the response to `keys=0`
+    has `X-Thaiyyal-Keys: left-out`.
 
     The backup has all partitions except those whose data must stay within some regions.
     """
@@ -199,25 +199,23 @@ async def backup(
         if partition or call.node.partitions.directory.partitions:
             several = ClusterBackup(call, partition)
         source = call.node.admin.backup if several is None else several.chunks
-        parts = source(with_keys=keys, with_audit=with_audit, with_logs=with_logs)
+        parts = source(with_keys=bool(keys), with_audit=with_audit, with_logs=with_logs)
         first = await anext(parts, b"")  # a failure to start gives an error status, not a truncated stream
     except BaseException:
         backups.count -= 1
         raise
-    headers = b""
+    stream, headers = _BackupStream(first, parts, backups, sends_reason=several is not None), b""
     if first.startswith(BACKUP_MAGIC) and (
         several.has_keys if several else BackupDecoder(BytesIO(first), "the backup").header.lineage
     ):
+        if keys is None:
+            await stream.aclose()
+            raise Conflict(
+                "the cluster has classified data, which can be restored only with its key file; request it with "
+                "`keys=1` (in Python, `keys=file.write`), or omit it with `keys=0` (`keys=False`)"
+            )
         headers = f"{KEYS_HEADER}: left-out\r\n".encode()
-        log.warning(
-            "a backup was requested without its keys; its classified data can be decrypted only with a later key file",
-            extra={"event": "api.backup_without_keys"},
-        )
-    return StreamReply(
-        _BackupStream(first, parts, backups, sends_reason=several is not None),
-        content_type="application/octet-stream",
-        headers=headers,
-    )
+    return StreamReply(stream, content_type="application/octet-stream", headers=headers)
 
 
 class _BackupStream:

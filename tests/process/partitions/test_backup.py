@@ -82,7 +82,7 @@ class Original:
         cli("cluster", "backup", self.folder / "eu-early", "--partition", "eu", via=self.eu)
         move_tenant(self.eu, "shop", "eu")
         self.ids["shop"] = start(self.eu, "shop")
-        self.backup = cli("cluster", "backup", self.folder / "all", "--json", via=self.us)
+        self.backup = cli("cluster", "backup", self.folder / "all", "--json", via=self.us, fails=True)
         cli("cluster", "backup", self.folder / "eu", "--partition", "eu", via=self.eu)
 
 
@@ -235,15 +235,16 @@ def test_the_archive_has_a_chain_for_each_partition_even_after_its_deletion(orig
 
 
 def test_backups_during_moves_have_each_tenant_once_and_their_keys_fit_older_backups(original, tmp_path):
+    options = ("--force", "--without-partition", "eu")
     with ThreadPoolExecutor(1) as pool:
         for to in ("default", "batch", "default"):
             moving = pool.submit(move_tenant, original.us, "jobs", to)
-            done = run_cli("cluster", "backup", str(tmp_path / "new"), "--force", "--json", node=original.us)
+            done = run_cli("cluster", "backup", str(tmp_path / "new"), *options, "--json", node=original.us)
             assert (
                 "jobs" in done.stderr if done.returncode else json.loads(done.stdout)["executions_live"] == 2
             )
             moving.result()
-    cli("cluster", "backup", tmp_path / "new", "--force", via=original.us)
+    cli("cluster", "backup", tmp_path / "new", *options, via=original.us)
     checked = cli(
         "cluster", "restore", original.folder / "all", "--keys", tmp_path / "new.keys", "--dry-run", "--json"
     )

@@ -21,7 +21,7 @@ from tests.support.nodes.node_process import node, run_cli
 from tests.support.rigs.classified_data import Person, flow, node_options, step
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal import Client
+from thaiyyal import ApiError, Client
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -78,7 +78,7 @@ def restore(*arguments: object):
     return done
 
 
-async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subjects(tmp_path, caplog):
+async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subjects(tmp_path):
     options = node_options(tmp_path)
     first, second, old, new = (tmp_path / name for name in ("first", "second", "old", "new"))
     first_keys, second_keys = tmp_path / "first.keys", tmp_path / "second.keys"
@@ -94,8 +94,11 @@ async def test_an_older_backup_with_the_newest_keys_decrypts_all_but_erased_subj
         erase(admin, ANN)
         command("backup", second, node=running)
         async with Client([running.address]) as client:
-            assert b"".join([part async for part in client.cluster.backup()]).startswith(BACKUP_MAGIC)
-        assert "backup(keys=" in caplog.text
+            with pytest.raises(ApiError, match="keys=1"):
+                await anext(client.cluster.backup())
+            assert b"".join([part async for part in client.cluster.backup(keys=False)]).startswith(
+                BACKUP_MAGIC
+            )
     assert first_keys.stat().st_mode & 0o777 == 0o600
     for secret in [*of_ann, *of_bob, ANN.encode(), BOB.encode()]:
         assert secret not in unpacked(first) + unpacked(second)

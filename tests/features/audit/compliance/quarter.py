@@ -251,7 +251,7 @@ def simulate_quarter(it: Company) -> None:
 
 def backup(it: Company) -> None:
     known = len(it.root.get("/v1/audit?action=getBackup")["records"])
-    with urlopen(f"{it.node.address}/v1/cluster/backup", timeout=30) as answer:
+    with urlopen(f"{it.node.address}/v1/cluster/backup?keys=1", timeout=30) as answer:
         answer.read()
     eventually(lambda: len(it.root.get("/v1/audit?action=getBackup")["records"]) > known, what="it")
 
