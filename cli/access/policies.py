@@ -33,7 +33,6 @@ from thaiyyal.client import ApiError, Client
 ROLES = click.Choice(["guest", "viewer", "operator", "author", "admin"])
 PERMISSIONS = tuple(str(each) for each in Permission if each is not Permission.OPEN)
 _SANDBOX_NOTES = (SANDBOX_NOTE, "Python steps run behind walls")  # The second is the text of release 0.22.
-_COMMENT = re.compile(r"//.*")
 everywhere_option = click.option(
     "--everywhere", is_flag=True, help="Use the rules that apply to all tenants and to the cluster."
 )
@@ -146,8 +145,8 @@ def put_command(
 ) -> None:
     """Replace the current rules with those of FILE.
 
-    A file without rules removes all of them, including those that turn the sandbox on. You must confirm that, or
-    pass --yes.
+    You must confirm, or pass --yes, to remove all rules, the last rule that turns the sandbox on, or a rule that blocks
+    a user.
 
     \b
     Example:
@@ -160,11 +159,10 @@ def put_command(
         return call_node(
             addresses,
             lambda client: client.access.put_rules(
-                text, all_tenants=everywhere, if_revision=if_revision, remove_all=is_confirmed and is_empty
+                text, all_tenants=everywhere, if_revision=if_revision, remove_all=is_confirmed
             ),
         )
 
-    is_empty = not _COMMENT.sub("", text).strip()
     made = with_consent(send, yes)
     remaining_ids = {rule["id"] for rule in made["rules"]}
     if gone := [rule["id"] for rule in before or () if rule["id"] not in remaining_ids]:

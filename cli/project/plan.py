@@ -28,7 +28,7 @@ from cli.workflows.folder_plan import (
     plan_valid_workflows,
 )
 from node import clocks
-from node.authorization.policies import load_policies
+from node.authorization.policies import describe_lost_protection, load_policies
 from node.authorization.step_schema import walk_policy_json
 from node.coordinator.interface.resources import HTTP, StoredConnection, secret_reference
 from node.errors import RequestInvalid
@@ -491,18 +491,15 @@ class _ProjectPlanner:
         current = await self._client.access.rules()
         if current["text"].split() == file.text.split():
             return
-        old = (
-            {each.id: each.canonical_json for each in load_policies(current["text"])}
-            if current["text"]
-            else {}
-        )
+        policies = load_policies(current["text"]) if current["text"] else ()
+        old = {each.id: each.canonical_json for each in policies}
         new = {each.id: each.canonical_json for each in file.policies}
         # A rule without @id is named after its position, so only its content identifies it.
         named = {id for id in old.keys() & new.keys() if not re.fullmatch(r"rule \d+", id)}
         removed = [id for id in old if id not in named and old[id] not in new.values()]
-        is_emptied = bool(removed) and not new  # This needs --force, like any removal.
+        lost = describe_lost_protection(policies, file.policies)  # This needs --force, like any removal.
         send = partial(
-            self._client.access.put_rules, file.text, if_revision=current["revision"], remove_all=is_emptied
+            self._client.access.put_rules, file.text, if_revision=current["revision"], remove_all=bool(lost)
         )
         _set_change(item, {} if current["text"] else None, {}, send)
         item.changes = [f"+ {id}" for id in new if id not in named and new[id] not in old.values()]
@@ -513,6 +510,8 @@ class _ProjectPlanner:
                 f"these rules would be removed, because {file.path} lacks them: {abbreviate_list(removed)}. "
                 "To copy them, see: thaiyyal-node access rules show"
             )
+        elif lost:
+            item.needs_force.append(lost)
 
     async def _plan_budgets(self) -> None:
         if not self._config.budgets and not self._owners.own("budget"):

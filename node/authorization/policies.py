@@ -153,6 +153,34 @@ class PoliciesInvalid(ValueError):
         self.problems = tuple(problems)
 
 
+def describe_lost_protection(old: Sequence[AccessPolicy], new: Sequence[AccessPolicy]) -> str:
+    """Describe the protection that is easy to lose by accident when `new` replaces `old`, or return ""."""
+    effects = []
+    if old and not new:
+        effects.append(f"the new text contains no rules, so it removes every rule ({len(old)} in total)")
+    if users := sorted(_blocked_users(old) - _blocked_users(new)):
+        others = f" and {len(users) - 5} more" if len(users) > 5 else ""
+        effects.append(f"the new text lacks the `forbid` rule that blocks {', '.join(users[:5])}{others}")
+    had, has = (any("connect" in policy.step_actions for policy in each) for each in (old, new))
+    if had and not has:
+        effects.append(
+            "the last `connect` rule is removed, so Python steps run without the sandbox, "
+            "unless rules at the other level (tenant or cluster) name `connect`"
+        )
+    return "; ".join(effects)
+
+
+def _blocked_users(policies: Sequence[AccessPolicy]) -> set[str]:
+    """Return the users who are forbidden every action. An access review adds such rules, so no file has them."""
+    forbids = [json.loads(each.canonical_json) for each in policies if not (each.permits or each.agreement)]
+    return {
+        user["id"]
+        for each in forbids
+        if (user := each["principal"].get("entity", {})).get("type") == "User"
+        and each["action"]["op"] == each["resource"]["op"] == "All"
+    }
+
+
 def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
     """Validate a text and return its policies in order. 300 policies take about 0.2 s. Raises `PoliciesInvalid`."""
     if len(text.encode()) > rules_bytes_max:

@@ -143,8 +143,9 @@ class SyncAccess(BlockingCalls):
         remove_all: bool = False,
         **options: Never,
     ) -> Mapping[str, Any]:
-        """Replace the access policy. A `text` without rules removes it, but only with `remove_all`.
+        """Replace the access policy.
 
+        Removing all rules, the last `connect` rule, or a rule that blocks a user needs `remove_all`.
         With `if_revision`, the policy is replaced only if that is its current revision.
         """
         return self._wait(

@@ -262,7 +262,7 @@ def body_of(route: Route, about: WorkflowResources) -> Any:
 
 
 def rules(admin: Caller, text: str) -> None:
-    answer = admin.ask("PUT", "/v1/access/rules", {"text": text, "remove_all": not text})
+    answer = admin.ask("PUT", "/v1/access/rules", {"text": text, "remove_all": True})
     assert answer.status == 200, answer.text
 
 

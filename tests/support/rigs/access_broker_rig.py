@@ -24,7 +24,7 @@ def access_broker_node(directory: Path, steps: str, *options: str) -> Iterator[N
 
 
 def put_rules(served: NodeProcess, text: str) -> None:
-    served.request("PUT", "/v1/access/rules", {"text": text, "remove_all": not text})
+    served.request("PUT", "/v1/access/rules", {"text": text, "remove_all": True})
 
 
 def one_step(step: str, step_type: str, /, **data: Any) -> dict[str, Any]:

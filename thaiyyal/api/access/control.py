@@ -183,8 +183,9 @@ class AccessCalls:
         if_revision: int | None = None,
         remove_all: bool = False,
     ) -> Mapping[str, Any]:
-        """Replace the access policy. A `text` without rules removes it, but only with `remove_all`.
+        """Replace the access policy.
 
+        Removing all rules, the last `connect` rule, or a rule that blocks a user needs `remove_all`.
         With `if_revision`, the policy is replaced only if that is its current revision.
         """
         body = {"text": text, "if_revision": if_revision, **consent(remove_all=remove_all)}

@@ -67,7 +67,7 @@ TAG: Final = "access"
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Cedar policies that replace the current ones. A `text` without policies needs `remove_all`.
+    """Cedar policies that replace the current ones. Removing a protection needs `remove_all`.
 
     With `if_revision`, the request succeeds only if that is the current revision. Use 0 to require that no policies
     exist.
@@ -75,9 +75,12 @@ class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
     if_revision: Annotated[int, Meta(ge=0)] | None = None
-    remove_all: Annotated[bool, Meta(description="Consent to remove all policies, if `text` has none.")] = (
-        False
-    )
+    remove_all: Annotated[
+        bool,
+        Meta(
+            description="Consent to remove all policies, the last `connect` policy, or one that blocks a user."
+        ),
+    ] = False
 
 
 class PlanBody(Struct, frozen=True, forbid_unknown_fields=True):

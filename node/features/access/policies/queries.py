@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -26,6 +25,7 @@ from node.authorization.policies import (
     RESOURCE_TYPES,
     AccessPolicy,
     PoliciesInvalid,
+    describe_lost_protection,
     disambiguate_names,
     load_policies,
     merge_policies,
@@ -127,10 +127,10 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         known = leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
         if known.text == self.text:
             return known
-        if known.text and not policies and not self.remove_all:  # The command fails if the revision changes.
-            raise ConsentRequired(
-                _describe_removal(self.tenant, load_policies(known.text)), field="remove_all"
-            )
+        if known.text and not self.remove_all:  # The command fails if the revision changes.
+            lost = describe_lost_protection(await asyncio.to_thread(load_policies, known.text), policies)
+            if lost:
+                raise ConsentRequired(lost, field="remove_all")
         # The calling node has not checked this.
         leader.authorizer.check_without_urgent_grants(CLUSTER if self.tenant == ALL else TENANT)
         revision = known.revision if self.if_revision is None else self.if_revision
@@ -145,14 +145,6 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
         command = commands.PutPolicies(self.tenant, self.text if policies else "", revision, by)
         stored: PolicyText = await leader.commands.propose(command, size=len(self.text))
         return stored
-
-
-def _describe_removal(tenant: str, current: Sequence[AccessPolicy]) -> str:
-    scope = "cluster-wide rule" if tenant == ALL else "rule of the tenant"
-    text = f"the new text contains no rules, so it removes every {scope} ({len(current)} in total)"
-    if any("connect" in policy.step_actions for policy in current):
-        text += ". Python steps then run without the sandbox, unless other rules name `connect`"
-    return text
 
 
 async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:

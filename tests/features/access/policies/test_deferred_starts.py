@@ -46,7 +46,7 @@ async def register(node: ApprovalsNode, id: str, workflow: dict[str, Any]) -> No
 
 async def put(node: ApprovalsNode, text: str) -> None:
     status, answer = await request_as(
-        node, "ada admins", "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}
+        node, "ada admins", "PUT", "/v1/access/rules", {"text": text, "remove_all": True}
     )
     assert status == 200, answer
 

@@ -1,4 +1,4 @@
-"""`access rules set` does not silently remove every rule."""
+"""`access rules set` does not silently remove every rule, the sandbox or the block on a user."""
 
 from __future__ import annotations
 
@@ -46,6 +46,26 @@ def test_a_file_without_rules_needs_confirmation(
     assert (tenant.request("GET", "/v1/access/rules")["rules"] == []) == is_removed
     assert ("sandbox" in done.stderr) == is_warned
     tenant.request("PUT", "/v1/access/rules", {"text": "", "remove_all": True})
+
+
+@pytest.mark.parametrize(
+    ("rule", "effect"),
+    [
+        (SANDBOX, "without the sandbox"),
+        (
+            'forbid (principal == User::"eve", action, resource) when { principal.login == "oidc" };',
+            "blocks eve",
+        ),
+    ],
+)
+def test_a_protection_is_removed_only_with_consent(tenant: Tenant, rule: str, effect: str) -> None:
+    access, other = tenant.client().access, 'forbid (principal, action == Action::"secret", resource);'
+    access.put_rules(rule)
+    access.put_rules(other + rule)
+    with pytest.raises(ApiError, match=effect):
+        access.put_rules(other)
+    assert len(access.put_rules(other, remove_all=True)["rules"]) == 1
+    access.put_rules("", remove_all=True)
 
 
 def test_the_api_removes_all_rules_only_with_consent(tenant: Tenant) -> None:

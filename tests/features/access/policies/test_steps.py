@@ -64,7 +64,7 @@ async def register(node: ApprovalsNode, id: str, workflow: Any) -> None:
 
 async def put(node: ApprovalsNode, text: str) -> Any:
     status, answer = await request_as(
-        node, ADA, "PUT", "/v1/access/rules", {"text": text, "remove_all": not text}
+        node, ADA, "PUT", "/v1/access/rules", {"text": text, "remove_all": True}
     )
     assert status == 200, answer
     return answer

@@ -382,7 +382,7 @@ def test_a_person_whose_deny_rule_was_commented_out_can_be_reviewed_and_revoked_
         assert "jwt:kim" not in json.dumps(ada.get("/v1/access/review"))
         text = re.sub("(?m)^", "// ", ada.get("/v1/access/rules")["text"])
         other = 'permit (principal in Group::"x", action == Action::"look", resource);'
-        ada.send("PUT", "/v1/access/rules", {"text": f"{text}\n{other}"})
+        ada.send("PUT", "/v1/access/rules", {"text": f"{text}\n{other}", "remove_all": True})
         kim.get("/v1/kv")
         assert "jwt:kim" in json.dumps(ada.get("/v1/access/review"))
 

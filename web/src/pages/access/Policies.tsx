@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from "react"
 import { type Problem, post, send, ApprovalRequired } from "../../api"
+import { withConsent } from "../../consent"
 import { count, duration, formatTime, pluralize } from "../../format"
 import { describeOperation } from "../../operationNames"
 import { useQuery } from "../../live"
@@ -27,13 +28,6 @@ interface PolicyDocument {
     of_steps: string[]
   }[]
   notes: string[]
-}
-
-function removalPrompt({ rules }: PolicyDocument): string {
-  const sandbox = rules.some(({ of_steps }) => of_steps.includes("connect"))
-    ? " Python steps then run without the sandbox, unless another rule uses the connect action."
-    : ""
-  return `This removes every rule (${rules.length} in total).${sandbox} Continue?`
 }
 
 const SCOPES = {
@@ -123,11 +117,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
         setDryRun({ ...calls, steps })
         return ""
       }
-      const isEmpty = !text.replace(/\/\/.*/g, "").trim()
-      const removesAll = isEmpty && latest.rules.length > 0
-      if (removesAll && !window.confirm(removalPrompt(latest))) return ""
-      const sent = removesAll ? { ...body, remove_all: true } : body
-      const saved = await send<PolicyDocument>("PUT", SCOPES[scope].path, sent)
+      const saved = await withConsent(body, (sent) => send<PolicyDocument>("PUT", SCOPES[scope].path, sent))
       discard()
       setDryRun(undefined)
       return saved.rules.length ? `Saved: ${pluralize(saved.rules.length, "rule")}` : "All rules removed"
