@@ -2,7 +2,7 @@
 
     ThaiyyalError
     ├── RequestInvalid         400/422  the request or workflow is invalid; see `problems`
-    │   ├── ConsentRequired    409      the request could repeat a write or remove all rules, and lacks consent
+    │   ├── ConsentRequired    409      the request could repeat a write, remove rules or erase data, and lacks consent
     │   └── ExpressionInvalid  422      an expression is invalid or has no value; see `position`
     ├── Forbidden              403      the caller is authenticated but not authorized
     │   ├── AgreementNeeded    403      the policies in `rules` require approval first

@@ -1,4 +1,4 @@
-"""Asks for the consent that a node requires before it repeats a write or removes all rules."""
+"""Asks for the consent that a node requires before it repeats a write, removes rules or erases data."""
 
 from __future__ import annotations
 

@@ -11,8 +11,9 @@ import click
 
 from cli.common import exits
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, yes_option
 from cli.privacy.erasure import run_scrub, scrub_text
 from cli.ui.output import note, one_line, out_console, print_json, print_table, report_result
 from thaiyyal.api.privacy.classification import Classification, ReencryptionResult
@@ -125,14 +126,16 @@ def _print_classification(classification: Classification) -> None:
 @click.command("reclassify")
 @click.argument("workflow")
 @click.option("--dry-run", is_flag=True, help="Show what would be re-encrypted, without changing anything.")
+@yes_option
 @change_request_options
 @node_option
 @json_option
-def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: bool) -> None:
+def reseal_command(workflow: str, dry_run: bool, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Apply a workflow's current classification to its ended executions.
 
     The command re-encrypts the executions that lack the classification, and then scrubs the disks. Their log lines are
-    deleted, and data that is past its retention period is erased. It is safe to interrupt the command and run it again.
+    deleted. Data that is past its retention period is erased, which you must confirm. It is
+    safe to interrupt the command and run it again.
 
     The exit status is 1 if an execution cannot be re-encrypted, and 7 if some have not ended or a voter is unreachable.
 
@@ -144,9 +147,15 @@ def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: 
     def on_page(so_far: ReencryptionResult) -> None:
         note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
 
-    done = call_node(
-        addresses, lambda client: client.classification.reclassify(workflow, dry_run=dry_run, on_page=on_page)
-    )
+    def send(is_confirmed: bool) -> ReencryptionResult:
+        return call_node(
+            addresses,
+            lambda client: client.classification.reclassify(
+                workflow, dry_run=dry_run, erase_expired=is_confirmed, on_page=on_page
+            ),
+        )
+
+    done = with_consent(send, yes)
     for line in [] if as_json else _reencryption_lines(done, "to re-encrypt" if dry_run else "re-encrypted"):
         out_console().print(one_line(line))
     # Always scrub, because an earlier run may have been interrupted before its scrub.

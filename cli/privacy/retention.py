@@ -9,8 +9,9 @@ import click
 
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
-from cli.common.options import DurationParam, confirm, cursor_option, json_option, node_option, yes_option
+from cli.common.options import DurationParam, cursor_option, json_option, node_option, yes_option
 from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
 from cli.ui.paging import note_next_page
 from thaiyyal.api.privacy.erasure import DataClass, LegalHold
@@ -85,27 +86,28 @@ def put_class(
     known = {each.name: each for each in call_node(addresses, lambda client: client.erasure.classes())}
     before = known.get(name, DataClass(name, "", None, False, False, False))
     keep_s = before.keep_s if keep is None else given_s
-    if dry_run or keep_s != before.keep_s:
+    if dry_run:
         executions, values = call_node(
             addresses, lambda client: client.erasure.would_expire(name, retention_s=keep_s)
         )
         what = format_counts((executions, "execution"), (values, "key-value pair"))
-        if dry_run:
-            expiring = {"goes": {"executions": executions, "values": values}}
-            report_result(f"{what} would lose data of the class {name}", expiring, as_json=as_json)
-            return
-        if executions or values:
-            note(f"{what} will permanently lose data of the class {name}")
-            confirm(f"Retain {name} {_retention_text(keep_s)}?", yes)
-    saved = call_node(
-        addresses,
-        lambda client: client.erasure.put_class(
-            name,
-            retention_s=keep_s,
-            needs_reason=before.needs_reason if needs_reason is None else needs_reason,
-            about=before.about if about is None else about,
-        ),
-    )
+        expiring = {"goes": {"executions": executions, "values": values}}
+        report_result(f"{what} would lose data of the class {name}", expiring, as_json=as_json)
+        return
+
+    def send(is_confirmed: bool) -> DataClass:
+        return call_node(
+            addresses,
+            lambda client: client.erasure.put_class(
+                name,
+                retention_s=keep_s,
+                needs_reason=before.needs_reason if needs_reason is None else needs_reason,
+                about=before.about if about is None else about,
+                erase_expired=is_confirmed,
+            ),
+        )
+
+    saved = with_consent(send, yes)
     reason = ", and reading it requires a reason" if saved.needs_reason else ""
     report_result(
         f"{saved.name} is retained {_retention_text(saved.keep_s)}{reason}", asdict(saved), as_json=as_json

@@ -51,11 +51,15 @@ class SyncClassification(BlockingCalls):
         workflow: str,
         *,
         dry_run: bool = False,
+        erase_expired: bool = False,
         on_page: Callable[[ReencryptionResult], None] | None = None,
     ) -> ReencryptionResult:
         """Re-encrypt the finished executions that lack the current classification. This is safe to repeat.
 
         `on_page` receives the counts so far. Call `client.erasure.scrub()` afterwards to remove the old values and log
-        lines from the disks.
+        lines from the disks. If values are past their retention period and would be erased, the call stops with
+        `consent_required` unless you pass `erase_expired`.
         """
-        return self._wait(self._calls.reclassify(workflow, dry_run=dry_run, on_page=on_page))
+        return self._wait(
+            self._calls.reclassify(workflow, dry_run=dry_run, erase_expired=erase_expired, on_page=on_page)
+        )

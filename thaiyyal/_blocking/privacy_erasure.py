@@ -26,11 +26,27 @@ class SyncErasure(BlockingCalls):
         return self._wait(self._calls.classes())
 
     def put_class(
-        self, name: str, *, retention_s: float | None = None, needs_reason: bool = False, about: str = ""
+        self,
+        name: str,
+        *,
+        retention_s: float | None = None,
+        needs_reason: bool = False,
+        about: str = "",
+        erase_expired: bool = False,
     ) -> DataClass:
-        """Create a data class, or replace all of its settings. Data older than `retention_s` is deleted permanently."""
+        """Create a data class, or replace all of its settings.
+
+        If a shorter `retention_s` would erase data now, the call fails with `consent_required` unless you pass
+        `erase_expired`.
+        """
         return self._wait(
-            self._calls.put_class(name, retention_s=retention_s, needs_reason=needs_reason, about=about)
+            self._calls.put_class(
+                name,
+                retention_s=retention_s,
+                needs_reason=needs_reason,
+                about=about,
+                erase_expired=erase_expired,
+            )
         )
 
     def would_expire(self, name: str, *, retention_s: float | None) -> tuple[int, int]:

@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import pages
 from thaiyyal.api.workflows.names import VersionPin
@@ -157,16 +158,18 @@ class ClassificationCalls:
         workflow: str,
         *,
         dry_run: bool = False,
+        erase_expired: bool = False,
         on_page: Callable[[ReencryptionResult], None] | None = None,
     ) -> ReencryptionResult:
         """Re-encrypt the finished executions that lack the current classification. This is safe to repeat.
 
         `on_page` receives the counts so far. Call `client.erasure.scrub()` afterwards to remove the old values and log
-        lines from the disks.
+        lines from the disks. If values are past their retention period and would be erased, the call stops with
+        `consent_required` unless you pass `erase_expired`.
         """
 
         async def fetch(cursor: str | None) -> Any:
-            body = {"dry_run": dry_run, "cursor": cursor}
+            body = {"dry_run": dry_run, "cursor": cursor, **consent(erase_expired=erase_expired)}
             return await self._connection.call("POST", f"{_path(workflow)}/reseal", body=body, answer_s=120.0)
 
         total = ReencryptionResult()

@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all, lenient
 from thaiyyal._transport.paging import page_query
 
@@ -162,11 +163,28 @@ class ErasureCalls:
         return decode_all(DataClass, (await self._call("GET", "/v1/data/classes"))["items"])
 
     async def put_class(
-        self, name: str, *, retention_s: float | None = None, needs_reason: bool = False, about: str = ""
+        self,
+        name: str,
+        *,
+        retention_s: float | None = None,
+        needs_reason: bool = False,
+        about: str = "",
+        erase_expired: bool = False,
     ) -> DataClass:
-        """Create a data class, or replace all of its settings. Data older than `retention_s` is deleted permanently."""
-        body = {"keep_s": retention_s, "needs_reason": needs_reason, "about": about}
-        return decode(DataClass, await self._call("PUT", _path("classes", name), body=body))
+        """Create a data class, or replace all of its settings.
+
+        If a shorter `retention_s` would erase data now, the call fails with `consent_required` unless you pass
+        `erase_expired`.
+        """
+        body = {
+            "keep_s": retention_s,
+            "needs_reason": needs_reason,
+            "about": about,
+            **consent(erase_expired=erase_expired),
+        }
+        return decode(
+            DataClass, await self._call("PUT", _path("classes", name), body=body, answer_s=_SCAN_TIMEOUT_S)
+        )
 
     async def would_expire(self, name: str, *, retention_s: float | None) -> tuple[int, int]:
         """Count the executions and key-value entries whose data of this class would expire now under `retention_s`."""

@@ -57,11 +57,13 @@ class MarksBody(Struct, frozen=True, forbid_unknown_fields=True):
 class ResealBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Options for `POST /v1/data/marks/{workflow}/reseal`.
 
-    `cursor` comes from the previous response. With `dry_run`, executions are only counted.
+    `cursor` comes from the previous response. With `dry_run`, executions are only counted. The request stops with the
+    code `consent_required` at an execution that is past a retention period, unless `erase_expired` is set.
     """
 
     cursor: Annotated[str, Meta(pattern=r"^[0-9]{1,18}(-[0-9]{1,18})?$(?!\n)")] | None = None
     dry_run: bool = False
+    erase_expired: bool = False
 
 
 @schema_name("Marks")
@@ -166,9 +168,9 @@ async def reencrypt_executions(call: Call) -> ReencryptionReport:
     Each request works for a few seconds.
     """
     workflow, fields = _workflow(call), await call.read(ResealBody)
-    return await ReencryptionRun(call, workflow, await _class_key(call), is_dry=fields.dry_run).run(
-        fields.cursor
-    )
+    key = await _class_key(call)
+    run = ReencryptionRun(call, workflow, key, is_dry=fields.dry_run, may_erase=fields.erase_expired)
+    return await run.run(fields.cursor)
 
 
 async def _class_key(call: Call) -> bytes:

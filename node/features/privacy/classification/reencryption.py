@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from node.api.call import Call
 from node.coordinator.interface.state import Execution, decode_execution, encode_execution, values_of
 from node.coordinator.interface.tables import encode
-from node.errors import Conflict, NotFound, RequestInvalid, TooLarge
+from node.errors import Conflict, ConsentRequired, NotFound, RequestInvalid, TooLarge
 from node.features.privacy.classification import state
 from node.features.privacy.classification.candidates import (
     ReencryptionCandidate,
@@ -96,12 +96,13 @@ class _Reencrypted:
 class ReencryptionRun:
     """Re-encrypts executions for the duration of one API request."""
 
-    def __init__(self, call: Call, workflow: str, class_key: bytes, *, is_dry: bool) -> None:
+    def __init__(self, call: Call, workflow: str, class_key: bytes, *, is_dry: bool, may_erase: bool) -> None:
         self._call = call
         self._tenant = call.caller.tenant
         self._workflow = workflow
         self._class_key = class_key
         self._is_dry = is_dry
+        self._may_erase = may_erase
         self._payloads = PayloadRewriter(call.node.payloads, self._tenant, is_dry=is_dry)
         self._page: dict[str, ReencryptionCandidate] = {}
         self._now = 0.0
@@ -179,6 +180,8 @@ class ReencryptionRun:
                 self._done[id] = (
                     None if candidate is None else await self._reencrypt_with_ancestors(candidate, report)
                 )
+            except ConsentRequired:
+                raise
             except Conflict:
                 report.later += 1
                 report.later_ids = [*report.later_ids, id][:listed_ids_max]
@@ -262,6 +265,13 @@ class ReencryptionRun:
         if row == before and not items and encode_execution(x) == candidate.record:
             report.unchanged += 1
             return _Reencrypted(id, row, recipe, given, subjects)
+        is_expired = recipe.keep_s is not None and x.finished_at + recipe.keep_s <= self._now
+        if is_expired and not (self._is_dry or self._may_erase):
+            raise ConsentRequired(
+                f"executions such as {x.id} are past the retention period of a data class, so re-encrypting them "
+                "permanently erases their values of that class",
+                field="erase_expired",
+            )
         if not self._is_dry:
             x.key_rows, x.payloads = x.key_rows or [id], dict.fromkeys(_payloads_in(x))
             command = state.ReencryptExecution(
@@ -277,9 +287,7 @@ class ReencryptionRun:
             )
             report = self._report
         report.sealed += 1
-        report.past_time += reencryptor.has_erased or (
-            recipe.keep_s is not None and x.finished_at + recipe.keep_s <= self._now
-        )
+        report.past_time += reencryptor.has_erased or is_expired
         if not subjects.is_complete:
             report.without_subject += 1
             report.without_subject_ids = [*report.without_subject_ids, x.id][:listed_ids_max]

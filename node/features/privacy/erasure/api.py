@@ -25,7 +25,7 @@ from node.api.router import Route
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
 from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.errors import NotFound
+from node.errors import ConsentRequired, NotFound
 from node.features.privacy.erasure import openapi
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure.responses import (
@@ -65,13 +65,14 @@ class ClassBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The complete settings of a data class, for `PUT /v1/data/classes/{name}`.
 
     `keep_s` is the retention period after an execution ends; null means as long as the history. `dry_run` changes
-    nothing, and reports how much data would expire immediately.
+    nothing, and reports how much data would expire immediately. `erase_expired` is the consent to erase that data.
     """
 
     keep_s: Annotated[float, Meta(ge=1, le=keep_s_max)] | None = None
     needs_reason: bool = False
     about: ReasonText = ""
     dry_run: bool = False
+    erase_expired: bool = False
 
 
 @Route(
@@ -107,7 +108,10 @@ async def _class_before(call: Call) -> object:
     before=_class_before,
 )
 async def put_class(call: Call) -> AnyReply:
-    """Create or update a data class. Data older than the new retention period is erased permanently."""
+    """Create or update a data class. Data older than the new retention period is erased permanently.
+
+    If there is such data, the response is 409 with the code `consent_required`, unless `erase_expired` is set.
+    """
     await authorize_assuming_approval(call)
     call.query()
     fields, name = await call.read(ClassBody), call.parameters["name"]
@@ -118,9 +122,25 @@ async def put_class(call: Call) -> AnyReply:
         )
     if fields.dry_run:
         return Reply(as_json(RetentionPreview(goes=await _count_expiring(call, name, fields.keep_s))))
+    if not fields.erase_expired:
+        await _refuse_erasure(call, name, fields.keep_s)
     await require_approval(call, fields)
     row = DataClass(fields.keep_s, fields.needs_reason, fields.about)
     return Reply(as_json(await call.call_leader(q.PutDataClassMutation(call.caller.tenant, name, row))))
+
+
+async def _refuse_erasure(call: Call, name: str, keep_s: float | None) -> None:
+    known = (await call.call_leader(q.ListDataClasses(call.caller.tenant)))["items"]
+    before = next((each["keep_s"] for each in known if each["name"] == name), None)
+    if keep_s == before or (keep_s and before and keep_s > before):
+        return
+    expiring = await _count_expiring(call, name, keep_s)
+    if expiring.executions or expiring.values:
+        raise ConsentRequired(
+            f"the new retention period permanently erases data of the class {name} "
+            f"(executions: {expiring.executions:,}, key-value entries: {expiring.values:,})",
+            field="erase_expired",
+        )
 
 
 async def _count_expiring(call: Call, name: str, keep_s: float | None) -> ExpiringTotals:

@@ -236,11 +236,28 @@ def test_data_class_retention_counts_from_the_end_of_the_execution(served: Embed
     with served.client() as client:
         client.marks.put("brief", inputs={"who": "brief"})
         eventually(lambda: client.marks.reseal("brief", dry_run=True).past_time, what="its time")
-        client.marks.reseal("brief")
+        with pytest.raises(ApiError, match="consent_required"):
+            client.marks.reseal("brief")
+        assert get(served, id)["final_output"] == "ann"
+        client.marks.reseal("brief", erase_expired=True)
         eventually(lambda: "erased" in get(served, id)["final_output"], what="its end")
         client.marks.put("brief", inputs={"who": "brief", "more": "health"})
-        assert client.marks.reseal("brief").sealed == 1
+        assert client.marks.reseal("brief", erase_expired=True).sealed == 1
     assert get(served, id, "/definition")["inputs"]["more"] == "x"
+
+
+def test_a_retention_period_erases_existing_data_only_with_consent(served: EmbeddedNode) -> None:
+    register(served, "shorter", ECHO)
+    with served.client() as client:
+        client.erasure.put_class("shorter")
+        client.marks.put("shorter", inputs={"who": "shorter"})
+        id = run(served, "shorter", who="ann", more="x")["id"]
+        client.erasure.put_class("shorter", retention_s=3600)
+        eventually(lambda: any(client.erasure.would_expire("shorter", retention_s=1)), what="its time")
+        with pytest.raises(ApiError, match="consent_required"):
+            client.erasure.put_class("shorter", retention_s=1)
+        client.erasure.put_class("shorter", retention_s=1, erase_expired=True)
+    eventually(lambda: "erased" in get(served, id)["final_output"], what="its end")
 
 
 def test_a_concurrent_retry_is_not_lost(served: EmbeddedNode, tmp_path: Path) -> None:
