@@ -14,9 +14,10 @@ import click
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.files import InvalidDocumentFile, read_text
 from cli.common.node_calls import call_node
-from cli.common.options import json_option, node_option
+from cli.common.options import json_option, node_option, yes_option
 from cli.ui.output import abbreviate_list, age_text, count_text, note, one_line, print_json, report_result
 from node.language.loading.json_positions import TextPosition
 from thaiyyal.api import cost
@@ -30,13 +31,14 @@ prices_command = CommandGroup("prices", help="Set or show the prices of node hou
 
 @prices_command.command("set")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@yes_option
 @change_request_options
 @node_option
 @json_option
-def set_command(file: str, addresses: list[str], as_json: bool) -> None:
+def set_command(file: str, yes: bool, addresses: list[str], as_json: bool) -> None:
     """Replace the price list with the one in a TOML file.
 
-    The new prices also apply to past usage.
+    A list that changes the cost of past usage needs a confirmation or --yes.
 
     \b
       currency = "EUR"
@@ -56,8 +58,12 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
     """
     text = read_text(file)
     body = _as_json(_parse_toml(file, text))
+
+    def send(is_confirmed: bool) -> Any:
+        return call_node(addresses, lambda client: client.cost.set_prices(body, reprice_past=is_confirmed))
+
     try:
-        price_list = cost.as_json(call_node(addresses, lambda client: client.cost.set_prices(body)))
+        price_list = cost.as_json(with_consent(send, yes))
     except ApiError as error:
         if not error.problems:
             raise

@@ -56,14 +56,14 @@ class SyncCost(BlockingCalls):
         """
         return self._wait(self._calls.prices())
 
-    def set_prices(self, prices: Mapping[str, Any]) -> JsonObject:
-        """Replace the price list. The new prices also apply to past usage.
+    def set_prices(self, prices: Mapping[str, Any], *, reprice_past: bool = False) -> JsonObject:
+        """Replace the price list. A list that changes the cost of past usage needs `reprice_past`.
 
         Pass the result of `prices()`, or a minimal list:
 
             {"currency": "EUR", "nodes": [{"per_hour": "0.12"}], "meters": [{"name": "sms", "price": "0.075"}]}
         """
-        return self._wait(self._calls.set_prices(prices))
+        return self._wait(self._calls.set_prices(prices, reprice_past=reprice_past))
 
     def budgets(self, tenant: str | None = None, *, all_tenants: bool = False) -> tuple[JsonObject, ...]:
         """List the budgets of the caller's tenant, each with `spent`, `state` and `forecast`.

@@ -18,6 +18,7 @@ from typing import Any, Final, Literal, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.paging import all_items
 from thaiyyal.api.analytics.files import ChunkWriter
 from thaiyyal.api.analytics.queries import JsonObject, query_tables
@@ -95,8 +96,8 @@ class Cost:
         """
         return _parse_prices(await self._connection.call("GET", _PRICES_PATH))
 
-    async def set_prices(self, prices: Mapping[str, Any]) -> JsonObject:
-        """Replace the price list. The new prices also apply to past usage.
+    async def set_prices(self, prices: Mapping[str, Any], *, reprice_past: bool = False) -> JsonObject:
+        """Replace the price list. A list that changes the cost of past usage needs `reprice_past`.
 
         Pass the result of `prices()`, or a minimal list:
 
@@ -106,7 +107,7 @@ class Cost:
             name: _encode_value(name, each)
             for name, each in prices.items()
             if name not in _PRICE_METADATA_FIELDS
-        }
+        } | consent(reprice_past=reprice_past)
         return _parse_prices(await self._connection.call("PUT", _PRICES_PATH, body=body))
 
     # --- budgets

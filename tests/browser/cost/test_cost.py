@@ -69,7 +69,7 @@ def admin(browser: Any, served: NodeProcess) -> Iterator[Page]:
         mouse.write("Price per node-hour", "0.20\n")
         expect(fact(page, "Total")).to_contain_text("USD")
         assert Decimal(served.request("GET", "/v1/cost/prices")["nodes"][0]["per_hour"]) == Decimal("0.2")
-        served.request("PUT", "/v1/cost/prices", PRICES)
+        served.request("PUT", "/v1/cost/prices", {**PRICES, "reprice_past": True})
         page.get_by_role("button", name="Refresh").click()
         yield page
 

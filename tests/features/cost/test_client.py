@@ -47,6 +47,11 @@ def test_prices_come_back_as_decimals_and_can_be_set_as_they_came(served, client
     assert found["meters"][0]["price"] == Decimal("0.000000001")
     assert json.loads(json.dumps(as_json(found))) == served.request("GET", "/v1/cost/prices")
     assert client.cost.set_prices(found) == found
+    dearer = {"per_hour": "7200"}
+    with pytest.raises(ApiError, match="consent_required"):
+        client.cost.set_prices({**found, "nodes": [dearer, found["nodes"][1]]})
+    client.cost.set_prices({**found, "nodes": [*found["nodes"], dearer | {"valid_from": "2090-01-01"}]})
+    client.cost.set_prices(found)
 
 
 def test_floats_are_rejected_as_money(client):

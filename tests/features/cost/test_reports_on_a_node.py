@@ -174,8 +174,12 @@ def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_aga
     )
     (file := tmp_path / "p.toml").write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
     try:
+        before = served.request("GET", "/v1/cost/prices")
+        assert "past usage" in run_cli("cost", "prices", "set", str(file), node=served).stderr
+        assert served.request("GET", "/v1/cost/prices") == before
         assert (
-            run_cli("cost", "prices", "set", str(file), node=served).stderr.splitlines()[-1] == transcribed()
+            run_cli("cost", "prices", "set", str(file), "--yes", node=served).stderr.splitlines()[-1]
+            == transcribed()
         )
         kept = served.request("GET", "/v1/cost/prices")
         assert kept["meters"] == [
@@ -195,9 +199,11 @@ def test_a_corrected_price_applies_retroactively_and_shown_prices_can_be_set_aga
         assert refused.stderr == transcribed("[[nodes]]", 5, 2)
 
         misspelt = {"currency": "EUR", "nodes": [{"per_hour": "1", "parts": {"cpu": "0.5", "ram": "0.5"}}]}
-        assert served.request("PUT", "/v1/cost/prices", misspelt)["unoffered_parts"] == ["ram"]
+        assert served.request("PUT", "/v1/cost/prices", misspelt | {"reprice_past": True})[
+            "unoffered_parts"
+        ] == ["ram"]
     finally:
-        run_cli("cost", "prices", "set", str(EXAMPLE), node=served)
+        run_cli("cost", "prices", "set", str(EXAMPLE), "--yes", node=served)
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Annotated
 
 from msgspec import Struct
@@ -11,6 +12,7 @@ from node.api.openapi.schema import CREATE_PROBLEMS
 from node.api.responses.json_types import render
 from node.api.router import Route
 from node.authorization.permissions import Permission
+from node.errors import ConsentRequired
 from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import Day
 from node.features.cost.prices.parser import PricesBody, parse_prices
@@ -93,10 +95,21 @@ async def _before(call: Call) -> object:
     before=_before,
 )
 async def set_prices(call: Call) -> PriceListResponse:
-    """Replace the price list. Costs are computed on request, so the new prices also apply to the past."""
+    """Replace the price list. Costs are computed on request, so the new prices also apply to the past.
+
+    If that changes a past cost, the response is 409 with the code `consent_required`, unless `reprice_past` is set.
+    """
     call.query()
-    prices = parse_prices(await call.read(PricesBody))
+    body = await call.read(PricesBody)
+    prices = parse_prices(body)
     call.check_level(COST_LEVEL, "prices")
+    old = (await call.call_leader(GetPrices())).kept.prices
+    if not body.reprice_past and prices.reprices(old, int(time.time() // 86_400)):
+        raise ConsentRequired(
+            "the new list changes the cost of past usage, also in budgets; to change a price from a certain day, "
+            "retain its row and add one with `valid_from`",
+            field="reprice_past",
+        )
     return _response(await call.call_leader(SetPricesMutation(prices)))
 
 

@@ -52,12 +52,13 @@ class MeterPriceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 class PricesBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The request body of `PUT /v1/cost/prices`: the whole list. Amounts and shares are decimal strings, such as
-    "0.12".
+    "0.12". `reprice_past` is the consent to change or remove a price that has already applied.
     """
 
     currency: Text
     nodes: Annotated[list[NodePriceBody], Meta(max_length=price_rows_max)] = []
     meters: Annotated[list[MeterPriceBody], Meta(max_length=price_rows_max)] = []
+    reprice_past: bool = False
 
 
 def parse_prices(body: PricesBody) -> Prices:

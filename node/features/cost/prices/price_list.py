@@ -44,6 +44,16 @@ class Prices(Struct, array_like=True, frozen=True):
     nodes: tuple[NodePrice, ...] = ()
     meters: tuple[MeterPrice, ...] = ()
 
+    def reprices(self, old: Prices, today: int) -> bool:
+        """Return whether replacing `old` can change a cost before `today`. A dated row in the past is deliberate."""
+        before: list[NodePrice | MeterPrice] = [*old.nodes, *old.meters]
+        past = [row for row in before if row.valid_from < today]
+        return bool(past) and (
+            self.currency != old.currency
+            or any(row not in self.nodes and row not in self.meters for row in past)
+            or (bool(old.nodes) and any(not row.valid_from and row not in old.nodes for row in self.nodes))
+        )
+
 
 class PriceList(Struct, array_like=True, frozen=True):
     """The cluster's price list and its revision. Revision 0 means that none was ever set."""
