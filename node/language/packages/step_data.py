@@ -31,7 +31,7 @@ _FOREIGN_TEMPLATE_TAG: Final = re.compile(r"\{\{\s+(?:end|else)\s+\}\}")
 def validate_step_arguments(step_type: StepType, given: Any, path: str, level: int) -> list[ValidationIssue]:
     """Return the problems that make a step invalid.
 
-    For a step from `--load`, misspelled or mistyped fields are only warnings (`lint.py`).
+    For a step from `--load`, `lint.py` reports misspelled or mistyped fields instead.
     """
     parameters = step_type.parameters
     if parameters is None or not parameters.schema:
