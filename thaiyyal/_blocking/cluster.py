@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal
 
+from thaiyyal._aliases import with_old_names
 from thaiyyal._client.blocking import BlockingCalls
 from thaiyyal.api.cluster import (
     Cluster,
@@ -18,6 +19,7 @@ from thaiyyal.api.cluster import (
 )
 
 
+@with_old_names("ClusterCalls")
 class SyncCluster(BlockingCalls):
     """The blocking version of `ClusterCalls`. Callbacks run in the thread of the client."""
 
@@ -107,14 +109,14 @@ class SyncCluster(BlockingCalls):
     def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
         """Resume a restored or recovered cluster, or one partition, and return what is still paused.
 
-        Without `repeat_writes`, the call fails with `conflict` if there are `pending_writes`.
+        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`.
         """
         return self._wait(self._calls.resume(repeat_writes=repeat_writes, partition=partition))
 
     def backup(
         self,
         *,
-        keys: Callable[[bytes], object] | None = None,
+        keys: Callable[[bytes], object] | Literal[False] | None = None,
         with_audit: bool = True,
         with_logs: bool = True,
         partition: str | None = None,
@@ -122,7 +124,8 @@ class SyncCluster(BlockingCalls):
         """Stream a consistent backup. It is complete only if the iterator ends without an error.
 
         Classified data in the backup can be decrypted only with a key file. If the cluster has such keys, the file is
-        passed in chunks to the callback `keys`, such as `file.write`. Without the callback, a warning is logged.
+        passed in chunks to the callback `keys`, such as `file.write`. Without the callback, the call then fails with
+        `conflict`, unless you omit the keys with `keys=False`.
 
         Without `with_audit`, the backup has at most the last hour of the audit log. `with_logs` includes the step logs.
 

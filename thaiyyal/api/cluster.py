@@ -130,7 +130,6 @@ class JoinToken:
     text: str | None = field(default=None, repr=False)
 
 
-@with_old_names("ClusterCalls")
 @dataclass(frozen=True, slots=True)
 class PausedPartition:
     """A partition that is paused. `since` is the time of its last change before the restore or recovery."""
@@ -158,6 +157,7 @@ class PendingWrites:
     steps: tuple[str, ...]
 
 
+@with_old_names("ClusterCalls")
 class ClusterCalls:
     """The methods of `client.cluster`. Each can raise `ApiError` or `Unreachable`."""
 
@@ -280,7 +280,7 @@ class ClusterCalls:
     async def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
         """Resume a restored or recovered cluster, or one partition, and return what is still paused.
 
-        Without `repeat_writes`, the call fails with `conflict` if there are `pending_writes`.
+        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`.
         """
         body = {"repeat_writes": repeat_writes, "partition": partition}
         return decode(ClusterPause, await self._connection.call("POST", "/v1/cluster/resume", body=body))

@@ -24,7 +24,7 @@ from node.api.shared.partitions import (
 )
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
-from node.errors import Conflict, NotFound, OutsideRegion, Overloaded, ThaiyyalError
+from node.errors import Conflict, ConsentRequired, NotFound, OutsideRegion, Overloaded, ThaiyyalError
 from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.features.backup.cluster_stream import ClusterBackup
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
@@ -117,8 +117,8 @@ async def _writes_in(call: Call, partition: str, query: ListPendingWrites) -> Pa
 async def resume(call: Call, body: ResumeClusterBody) -> ClusterPause:
     """Resume the executions and triggers of a restored or recovered cluster, and list what is still paused.
 
-    The status is 409 if an execution would send a write and `repeat_writes` is not set. A partition whose data must
-    stay within some regions is resumed only by a node in one of them.
+    If an execution would send a write, the response is 409 with the code `consent_required`, unless `repeat_writes` is
+    set. A partition whose data must stay within some regions is resumed only by a node in one of them.
     """
     if body.partition is not None:
         _check_known(call, body.partition)
@@ -142,9 +142,10 @@ async def _refuse_pending_writes(call: Call, partition: str) -> None:
     while not page.items and page.cursor is not None:
         page = await _writes_in(call, partition, ListPendingWrites(1, int(page.cursor)))
     if page.items:
-        raise Conflict(
+        raise ConsentRequired(
             f"executions such as {page.items[0].id} would send writes that the old cluster may have sent already; "
-            "review them with GET /v1/cluster/pause/writes, and then set `repeat_writes`"
+            "review them with GET /v1/cluster/pause/writes",
+            field="repeat_writes",
         )
 
 

@@ -129,7 +129,7 @@ def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_
             assert (refused.returncode, paid in refused.stdout) == (2, True)
             with pytest.raises(ApiError) as error:
                 client.cluster.resume()
-            assert error.value.status == 409
+            assert (error.value.status, error.value.code) == (409, "consent_required")
             assert [each.name for each in client.cluster.pause_status().paused] == ["default"]
             assert (len(sink.of("pay")), sink.of("ship")) == (1, [])
 
