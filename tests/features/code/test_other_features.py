@@ -326,7 +326,7 @@ def test_only_a_constant_argument_can_name_a_secret(bank):
 @needs_sandbox
 def test_an_egress_policy_sandboxes_the_function_and_applies_to_each_of_its_steps(bank):
     with ledger() as sink, ExitStack() as cleanup:
-        cleanup.callback(bank.access.put_rules, "")
+        cleanup.callback(bank.access.put_rules, "", remove_all=True)
         url = sink.url("x")
         assert bank.run(workflow_id="reach", inputs={"url": url}).final_output == [True, "reached", "reached"]
         host = f'Host::"{urlsplit(url).netloc}"'
