@@ -208,7 +208,14 @@ class GraphqlApiBridge:
         """Return the headers for a mutation, with a derived idempotency key. Raises `ApiError`."""
         given = self._call.request.headers
         headers = {name: given[name] for name in _FORWARDED_HEADERS if name in given}
-        key = idempotency_key_of(self._call, None) if self._call.request.method == "POST" else None
+        is_socket = self._call.request.method != "POST"
+        if is_socket and request.lacks_key:
+            raise ApiError(
+                "invalid_value",
+                "over a WebSocket, this mutation needs an idempotency key, because clients resend it after a reconnect",
+                what_to_do="Add a unique `idempotencyKey` or `key` argument, or send the mutation with HTTP POST.",
+            )
+        key = None if is_socket else idempotency_key_of(self._call, None)
         if key is not None and not request.has_key:
             if len(key) > _KEY_CHARS_MAX:
                 raise invalid_value(

@@ -88,6 +88,26 @@ async def test_the_idempotency_header_gives_each_mutation_its_own_key_as_in_a_ba
     assert by_http["id"] == first["b"]["id"]
 
 
+@pytest.mark.parametrize(
+    "mutation",
+    [
+        'startExecution(workflowId: "quick"%s) { id }',
+        'startExecutions(executions: [{workflowId: "quick"%s}]) { __typename }',
+    ],
+)
+async def test_a_socket_runs_a_start_only_with_an_idempotency_key(
+    me: RawGraphQLClient, mutation: str
+) -> None:
+    errors = []
+    for key in ("", f', idempotencyKey: "socket-{len(mutation)}"'):
+        async with me.socket() as socket:
+            query = f"mutation {{ {mutation % key} }}"
+            await socket.send_json({"type": "subscribe", "id": "m", "payload": {"query": query}})
+            errors.append((await socket.receive_json(timeout=TIMEOUT_S))["payload"].get("errors"))
+    assert "needs an idempotency key" in errors[0][0]["message"]
+    assert errors[1] is None
+
+
 async def test_get_runs_queries_and_no_mutation(me: RawGraphQLClient) -> None:
     asked = {"query": "query($id: ID!) { workflow(id: $id) { id } }", "variables": '{"id": "quick"}'}
     async with me.http.get(me.url, params=asked, headers=me.headers) as response:
@@ -477,7 +497,8 @@ async def test_cancelling_operations_while_the_reader_is_paused_does_not_affect_
 async def test_closing_a_socket_leaves_no_started_mutation_open(
     me: RawGraphQLClient, is_behind: bool
 ) -> None:
-    waits = 'mutation { startExecution(workflowId: "signalled", waitS: 20) { id } }'
+    waits = 'mutation { startExecution(workflowId: "signalled", waitS: 20, idempotencyKey: "%s") { id } }'
+    waits %= is_behind
     async with (
         me.stream(CHANGES % "executions { id }", of="signalled") as stream,
         me.socket(max_msg_size=0) as socket,

@@ -63,6 +63,7 @@ class OperationRequest(Struct, frozen=True, array_like=True, gc=False):
     - `path`: the values of the path parameters, in order.
     - `mutation`: its index among the document's mutations, or -1 for a read.
     - `has_key`: the body has its own idempotency key.
+    - `lacks_key`: the body has a field for an idempotency key, and leaves it empty.
     - `wants_masks`: the query shows no classified value of the response, so none should be decrypted.
     """
 
@@ -74,6 +75,7 @@ class OperationRequest(Struct, frozen=True, array_like=True, gc=False):
     mutation: int = -1
     has_key: bool = False
     wants_masks: bool = False
+    lacks_key: bool = False
 
 
 class OperationReply(Struct, frozen=True, array_like=True, gc=False):

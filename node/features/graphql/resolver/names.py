@@ -193,6 +193,8 @@ PROPERTIES: Final = {
 }
 """Field name overrides, keyed by schema and property."""
 
+OTHER_KEYS: Final = frozenset({"addCatalogue"})
+"""The mutations whose body field `key` is not an idempotency key."""
 ARGUMENTS: Final = {("putValue", "key"): "idempotencyKey"}
 """Argument names for body properties that clash with a path parameter."""
 

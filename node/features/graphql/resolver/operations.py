@@ -141,7 +141,16 @@ class ApiOperation:
             }
         )
         has_key = "idempotency_key" in body or "key" in body
-        return msgspec.structs.replace(base_request, body=msgspec.json.encode(body), has_key=has_key)
+        return msgspec.structs.replace(
+            base_request, body=msgspec.json.encode(body), has_key=has_key, lacks_key=self._lacks_key(body)
+        )
+
+    def _lacks_key(self, body: Json) -> bool:
+        """Return whether a body could have an idempotency key, but has none."""
+        if self.name == "startExecutions":
+            return not all(each.get("idempotency_key") for each in body["executions"])
+        fields = {"idempotency_key", "key"}.intersection((self._body or {})["properties"])
+        return bool(fields) and self.name not in names.OTHER_KEYS and not any(map(body.get, fields))
 
     def schema(self) -> Json | None:
         """Return the response schema, or None if there is no body. A response that is not JSON is a string."""

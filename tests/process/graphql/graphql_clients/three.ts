@@ -5,7 +5,7 @@ import { EventsDocument, LookDocument, StartDocument } from "./generated.js";
 import { tell } from "./node.js";
 
 async function three(word: string, run: Run) {
-  const started = await lastValueFrom(run(StartDocument, { workflow: "echo", inputs: { word } }));
+  const started = await lastValueFrom(run(StartDocument, { workflow: "echo", inputs: { word }, key: `${Math.random()}` }));
   const id: string = started.startExecution!.id;
   const messages = await lastValueFrom(run(EventsDocument, { id }).pipe(toArray()));
   const events: [number, string][] = messages.map(({ events }) => [events.seq, events.type]);
