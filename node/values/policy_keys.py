@@ -216,6 +216,19 @@ def defaults_needed(error: RequestInvalid) -> bytes:
     return bytes.fromhex(error.problems[0].path)
 
 
+def compute_child_keys(
+    expressions: Sequence[str], inputs: bytes | None, tenant: str, execution_id: str
+) -> dict[str, str]:
+    """Return the policy keys of a child by expression. If one fails, all are "", and `KEY_FAILED` is added."""
+    try:
+        with tolerating_mistakes():
+            return dict(
+                zip(expressions, compute_policy_keys(expressions, inputs, tenant, execution_id), strict=True)
+            )
+    except (PolicyKeyInvalid, codec.CodecError):
+        return dict.fromkeys([*expressions, KEY_FAILED], "")
+
+
 def compute_keys_or_shared(
     expressions: Sequence[str],
     context: bytes | None,

@@ -11,7 +11,7 @@ from node.language import codec
 from node.language.messages import SegmentResult, Spawn, StepError, StepPolicy, Wait
 from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.error_texts import BREAKER_PHRASES, normalize_error_text
-from node.values.policy_keys import compute_keys_or_shared, masked_item_keys
+from node.values.policy_keys import compute_child_keys, masked_item_keys
 from node.values.references import fields_of, object_of
 
 INPUTS: Final = codec.encode("inputs")
@@ -68,10 +68,8 @@ def _encrypt_child_request(
     fields = dict(fields_of(request) or [])
     inputs = fields.get(INPUTS)
     if inputs is not None:
-        keys = compute_keys_or_shared(keys_needed, inputs, encryptor.tenant, name)
-        masked_keys = {
-            text: key and encryptor.hash_text("key", key) for text, key in zip(keys_needed, keys, strict=True)
-        }
+        keys = compute_child_keys(keys_needed, inputs, encryptor.tenant, name)
+        masked_keys = {text: key and encryptor.hash_text("key", key) for text, key in keys.items()}
         fields[INPUTS] = encrypt_fields(inputs, encryptor)
         fields[KEYS] = codec.encode(masked_keys)
     return object_of(list(fields.items()))

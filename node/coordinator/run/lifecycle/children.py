@@ -44,7 +44,14 @@ from node.telemetry.trace_ids import execution_span, with_parent_span
 from node.tenants import key_of
 from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
-from node.values.policy_keys import KEYS_NEEDED, compute_keys_or_shared, compute_routing_key
+from node.values.policy_keys import (
+    BUSINESS_KEY_PREFIX,
+    KEY_FAILED,
+    KEYS_NEEDED,
+    compute_child_keys,
+    compute_keys_or_shared,
+    compute_routing_key,
+)
 from node.values.references import fields_of, text_of_element
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
@@ -167,7 +174,15 @@ def _accept_child(
     row = wait.key if required else None
     if problem := protection.why_child_refused(state, x, definition.plan, row):
         return "result_invalid", problem, False
-    keys = [given[text] for text in expressions] if is_encrypted and expressions else None
+    has_keys = bool(expressions) and (is_encrypted or state.level >= LEVEL_0_24)
+    if has_keys and not is_encrypted:
+        given = compute_child_keys(expressions, context and blank_opaque_values(context), x.tenant, child_id)
+    has_limit_keys = has_keys and not expressions[0].startswith(BUSINESS_KEY_PREFIX)
+    if has_limit_keys and KEY_FAILED in given and state.level >= LEVEL_0_24:
+        text = f"the inputs of workflow {workflow_id} give no valid value for a key in its policies: "
+        names = ", ".join(each.removeprefix(BUSINESS_KEY_PREFIX) for each in expressions)
+        return "inputs_invalid", f"{text}{names}. Pass the input, or use ?? to give the key a default", False
+    keys = [given[text] for text in expressions] if has_keys else None
     ancestors = None if on_cancel == DETACHED else ancestors_for(t, x, scope, attempt)
     full = why_full(t, definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
     if full:

@@ -55,7 +55,7 @@ from node.values.classified_inputs import (
 )
 from node.values.data_subjects import SubjectInvalid, evaluate_subjects
 from node.values.encryption import NO_ENCRYPTION, Encryptor, TenantEncryptor
-from node.values.policy_keys import KEYS_NEEDED, compute_keys_or_shared, masked_item_keys
+from node.values.policy_keys import KEYS_NEEDED, compute_child_keys, masked_item_keys
 from node.values.references import fields_of, items_of, object_of, text_of_element
 from node.worker.data_protection.result_encryption import (
     INPUTS,
@@ -444,11 +444,7 @@ class TaskClassifier(TaskTransform):
         }
         marks = replace(marks, inputs=marks.inputs | given)
         encrypted, key = encrypt_classified_inputs(self._keys.tenant_key, marks, _new_row(), inputs)
-        keys = dict(
-            zip(
-                expressions, compute_keys_or_shared(expressions, inputs, tenant, wait.name or ""), strict=True
-            )
-        )
+        keys = compute_child_keys(expressions, inputs, tenant, wait.name or "")
         if self._tenant_encryptor is not None:
             keys = {
                 text: each and self._tenant_encryptor.hash_text("key", each) for text, each in keys.items()

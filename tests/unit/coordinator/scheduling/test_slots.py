@@ -16,6 +16,7 @@ from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
 from node.errors import RequestInvalid
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features import schema
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
@@ -378,18 +379,22 @@ async def test_the_leader_includes_the_computed_keys_in_the_start_command(tmp_pa
         "half()",
     ],
 )
-def test_children_whose_key_cannot_be_computed_share_one_fallback_key(monkeypatch, key):
-    """Applying the log must not fail, take long, or differ between voters."""
+@pytest.mark.parametrize("level", [LEVEL_0_23, LEVEL_0_24])
+def test_a_child_whose_key_cannot_be_computed_is_not_started(monkeypatch, key, level):
+    """Applying the log must not fail, take long, or differ between voters. Older replicas use a shared key."""
     monkeypatch.setitem(FUNCTIONS, "faulty", FunctionSpec(0, 0, lambda: {}["nothing"], ""))
     monkeypatch.setitem(FUNCTIONS, "half", FunctionSpec(0, 0, lambda: "Ann \ud83d", ""))
     plan, parent = limited(1, key=key), make_plan([Seg(effect="wait")], name="parent")
     machine = Machine(plan, parent)
+    machine.state.level = level
     machine.do(c.RegisterWorkflow("w", plan.hash, "", ""))
     x = machine.start(parent, "p")
     request = codec.encode({"workflow_id": "w", "version": None, "inputs": {}, "on_cancel": "cancel"})
     machine.report(x, 0, waits(parent, 0, "child", data=request))
-    [child] = [one for one in machine.state.executions.values() if one.parent is not None]
-    assert child.keys == [""]
+    keys = [one.keys for one in machine.state.executions.values() if one.parent is not None]
+    assert (keys, x.error and x.error.code) == (
+        ([[""]], None) if level == LEVEL_0_23 else ([], "inputs_invalid")
+    )
 
 
 @pytest.mark.parametrize(
