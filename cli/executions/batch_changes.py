@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
@@ -18,6 +18,7 @@ from cli.ui.cleanup_output import cleanup_lines
 from cli.ui.output import one_line, out_console, print_json, status_text
 from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
 
+T = TypeVar("T")
 ChangeOutcome = Execution | ApiError | ApprovalRequired | ChangeRequestNotExecuted
 
 reason_option: Callable[[Any], Any] = click.option(
@@ -30,6 +31,27 @@ by_option: Callable[[Any], Any] = click.option(
     help="Person on whose behalf you act. Your login is recorded too.",
 )
 ids_argument: Callable[[Any], Any] = click.argument("execution_ids", metavar="ID...", nargs=-1, required=True)
+repeat_writes_option: Callable[[Any], Any] = click.option(
+    "--yes", "-y", "repeat_writes", is_flag=True, help="Repeat writes that a fork has made, without asking."
+)
+
+
+def with_retry_consent(send: Callable[..., T], **consents: bool) -> T:
+    """Call `send` with the given consents as keyword arguments. Ask for each further one that the node requires."""
+    given = {name: True for name, is_given in consents.items() if is_given}
+    try:
+        return send(**given)
+    except ApiError as error:
+        if error.code != CONSENT_REQUIRED or (field := error.problems[0]["path"]) in given:
+            raise
+        refusal = error
+
+    def send_if(is_confirmed: bool) -> T:
+        if not is_confirmed:
+            raise refusal
+        return with_retry_consent(send, **given, **{field: True})
+
+    return with_consent(send_if, False, flag=RESEND_UNKNOWN if field == "resend_unknown" else "--yes")
 
 
 def change_command(
@@ -38,16 +60,18 @@ def change_command(
     before: Callable[[list[str], Sequence[str]], None] | None = None,
     after: Callable[[list[str], Sequence[str]], None] | None = None,
     can_resend: bool = False,
+    can_repeat: bool = False,
 ) -> click.Command:
     """Return a command that calls `change`, a method of Client that takes an ID, `reason` and `by`, for each execution.
 
     `before` and `after` print notes. They get the node addresses and the execution IDs. With `can_resend`, the
-    command has the option `--resend-unknown`, which `change` takes too.
+    command has the option `--resend-unknown`, which `change` takes too. `can_repeat` does the same for `--yes`
+    and `repeat_writes`.
     """
 
     @click.command()
     @ids_argument
-    @option_group(*[resend_unknown_option] * can_resend)
+    @option_group(*[resend_unknown_option] * can_resend, *[repeat_writes_option] * can_repeat)
     @reason_option
     @by_option
     @change_request_options
@@ -60,17 +84,17 @@ def change_command(
         addresses: list[str],
         as_json: bool,
         resend_unknown: bool = False,
+        repeat_writes: bool = False,
     ) -> None:
         if before is not None:
             before(addresses, execution_ids)
 
-        def send(is_confirmed: bool) -> list[tuple[str, ChangeOutcome]]:
-            given = {"resend_unknown": True} if is_confirmed else {}
+        def send(**given: bool) -> list[tuple[str, ChangeOutcome]]:
             return change_each(
                 addresses, execution_ids, lambda client, id: change(client, id, reason=reason, by=by, **given)
             )
 
-        outcomes = with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
+        outcomes = with_retry_consent(send, resend_unknown=resend_unknown, repeat_writes=repeat_writes)
         if after is not None:
             after(addresses, execution_ids)
         show_changed(outcomes, as_json=as_json)
@@ -117,8 +141,11 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
     for id, ended in not_done:
         click.echo(f"{id}: {one_line(str(ended))}", err=True)
     if refused:
-        lacks_consent = any(error.code == CONSENT_REQUIRED for _, error in refused)
-        advice = f"; to send their in-doubt writes again, add {RESEND_UNKNOWN}" * lacks_consent
+        lacking = {error.problems[0]["path"] for _, error in refused if error.code == CONSENT_REQUIRED}
+        advice = f"; to send their in-doubt writes again, add {RESEND_UNKNOWN}" * (
+            "resend_unknown" in lacking
+        )
+        advice += "; to repeat the writes of their forks, add --yes" * ("repeat_writes" in lacking)
         raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused{advice}", exits.REFUSED)
     if not_done:
         raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not carried out", exits.NOT_OK)

@@ -130,6 +130,7 @@ class PlanApplier:
             stage=self._hold,
             reason=self._reason,
             from_file=True,
+            check_callers=False,  # The plan has checked them as they will be after all of its changes.
         )
         is_live = version.live_version == version.version
         result, state = (

@@ -65,6 +65,7 @@ class RetryOperation(Struct, frozen=True, array_like=True, tag=4):
     by: str = ""
     reason: str = ""
     resend_unknown: bool = False
+    repeat_writes: bool = False  # Consent to repeat the writes of a fork.
 
 
 class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
@@ -76,6 +77,7 @@ class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
     by: str = ""
     reason: str = ""
     resend_unknown: bool = False
+    repeat_writes: bool = False
 
 
 class ResolveOperation(Struct, frozen=True, array_like=True, tag=7):

@@ -37,6 +37,8 @@ class LinkClaims(Struct, frozen=True, omit_defaults=True):
     """The step id and loop path that receive the signal, if it belongs to a plain approval in a loop."""
     is_from_call: bool = False
     """Whether the path is that of the function's call that created the link, and not that of the approval."""
+    iteration: tuple[int, ...] = ()
+    """The loop path that created a signal's link. Identical requests to two iterations' links are not duplicates."""
 
     @property
     def subject(self) -> str:

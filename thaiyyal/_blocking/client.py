@@ -414,15 +414,23 @@ class SyncClient(BlockingClient):
         return self._wait(self._calls.terminate(execution_id, reason=reason, by=by))
 
     def retry(
-        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+        self,
+        execution_id: str,
+        *,
+        reason: str = "",
+        by: str = "",
+        resend_unknown: bool = False,
+        repeat_writes: bool = False,
     ) -> Execution:
         """Continue a failed execution from its unfinished steps.
 
         An in-doubt write keeps its idempotency key. If it is not repeatable, the call fails with `consent_required`
-        unless you pass `resend_unknown`.
+        unless you pass `resend_unknown`. A write that a fork has already made needs `repeat_writes`.
         """
         return self._wait(
-            self._calls.retry(execution_id, reason=reason, by=by, resend_unknown=resend_unknown)
+            self._calls.retry(
+                execution_id, reason=reason, by=by, resend_unknown=resend_unknown, repeat_writes=repeat_writes
+            )
         )
 
     def skip(
@@ -435,11 +443,19 @@ class SyncClient(BlockingClient):
         reason: str = "",
         by: str = "",
         resend_unknown: bool = False,
+        repeat_writes: bool = False,
     ) -> Execution:
-        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for `resend_unknown`."""
+        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for the consents."""
         return self._wait(
             self._calls.skip(
-                execution_id, step, value, path=path, reason=reason, by=by, resend_unknown=resend_unknown
+                execution_id,
+                step,
+                value,
+                path=path,
+                reason=reason,
+                by=by,
+                resend_unknown=resend_unknown,
+                repeat_writes=repeat_writes,
             )
         )
 
@@ -581,8 +597,8 @@ class SyncClient(BlockingClient):
         The signal is durable when this returns, and `raw["signal"]` says whether a step has received it. To decide an
         approval as this client's user, send `{"approved": True}` or `{"approved": False}`.
 
-        An execution accepts only one signal for each `key`. By default, each call generates its own key, so a retry
-        after a lost connection is safe.
+        An execution accepts only one signal for each `key`, and rejects a different signal with that key. By default,
+        each call generates its own key, so a retry after a lost connection is safe.
 
         `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. An approval in a
         loop rejects a signal without them, unless only its first iteration is waiting.
@@ -634,13 +650,13 @@ class SyncClient(BlockingClient):
         stage: bool = False,
         reason: str = "",
         from_file: bool = False,
-        check_callers: bool = False,
+        check_callers: bool = True,
         **options: Never,
     ) -> Workflow:
         """Register a workflow definition. An equivalent definition does not create a new version.
 
-        The `live` label moves to the version, unless you pass `stage`. With `check_callers`, the label does not move if
-        that would break callers.
+        The `live` label moves to the version, unless you pass `stage`. If that would break callers, the call fails
+        with `callers_break`, unless `check_callers` is false.
 
         With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
         requires a new workflow. `if_hash` makes the same check by `hash`.

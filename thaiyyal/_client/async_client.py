@@ -20,6 +20,7 @@ from thaiyyal._client.sub_apis import sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.paging import get_pages, page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields
@@ -357,7 +358,7 @@ class Client:
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
         """Cancel an execution. This returns once the request is durable, so the status may still be `cancelling`."""
-        path = f"/v1/executions/{_quote_segment(execution_id)}/cancel"
+        path = f"{await self._fixed_path(execution_id)}/cancel"
         return parse_execution(await self._connection.call("POST", path, body={"reason": reason}))
 
     async def why(self, execution_id: str) -> Mapping[str, Any]:
@@ -489,15 +490,25 @@ class Client:
         return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
 
     async def retry(
-        self, execution_id: str, *, reason: str = "", by: str = "", resend_unknown: bool = False
+        self,
+        execution_id: str,
+        *,
+        reason: str = "",
+        by: str = "",
+        resend_unknown: bool = False,
+        repeat_writes: bool = False,
     ) -> Execution:
         """Continue a failed execution from its unfinished steps.
 
         An in-doubt write keeps its idempotency key. If it is not repeatable, the call fails with `consent_required`
-        unless you pass `resend_unknown`.
+        unless you pass `resend_unknown`. A write that a fork has already made needs `repeat_writes`.
         """
         return await self._control_execution(
-            execution_id, "retry", reason=reason, by=by, **consent(resend_unknown=resend_unknown)
+            execution_id,
+            "retry",
+            reason=reason,
+            by=by,
+            **consent(resend_unknown=resend_unknown, repeat_writes=repeat_writes),
         )
 
     async def skip(
@@ -510,8 +521,9 @@ class Client:
         reason: str = "",
         by: str = "",
         resend_unknown: bool = False,
+        repeat_writes: bool = False,
     ) -> Execution:
-        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for `resend_unknown`."""
+        """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for the consents."""
         what = f"steps/{_quote_segment(step)}/skip"
         value = await upload_if_large(self._connection, value)
         return await self._control_execution(
@@ -521,7 +533,7 @@ class Client:
             path=list(path),
             reason=reason,
             by=by,
-            **consent(resend_unknown=resend_unknown),
+            **consent(resend_unknown=resend_unknown, repeat_writes=repeat_writes),
         )
 
     async def resolve(
@@ -640,9 +652,7 @@ class Client:
 
     async def _fixed_path(self, execution_id: str) -> str:
         """Return an execution's path. A business key is resolved, so that a retry cannot reach its next holder."""
-        if "/" in execution_id:
-            execution_id = (await self.why(execution_id))["execution_id"]
-        return f"/v1/executions/{_quote_segment(execution_id)}"
+        return f"/v1/executions/{_quote_segment(await fixed_id(self._connection, execution_id))}"
 
     async def _control_execution(self, execution_id: str, action: str, **fields: Any) -> Execution:
         """Send a control action with a new idempotency key, so that a retry after a lost connection is safe."""
@@ -668,8 +678,8 @@ class Client:
         The signal is durable when this returns, and `raw["signal"]` says whether a step has received it. To decide an
         approval as this client's user, send `{"approved": True}` or `{"approved": False}`.
 
-        An execution accepts only one signal for each `key`. By default, each call generates its own key, so a retry
-        after a lost connection is safe.
+        An execution accepts only one signal for each `key`, and rejects a different signal with that key. By default,
+        each call generates its own key, so a retry after a lost connection is safe.
 
         `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. An approval in a
         loop rejects a signal without them, unless only its first iteration is waiting.
@@ -770,12 +780,12 @@ class Client:
         stage: bool = False,
         reason: str = "",
         from_file: bool = False,
-        check_callers: bool = False,
+        check_callers: bool = True,
     ) -> Workflow:
         """Register a workflow definition. An equivalent definition does not create a new version.
 
-        The `live` label moves to the version, unless you pass `stage`. With `check_callers`, the label does not move if
-        that would break callers.
+        The `live` label moves to the version, unless you pass `stage`. If that would break callers, the call fails
+        with `callers_break`, unless `check_callers` is false.
 
         With `if_version`, the call fails with `conflict` unless that version is live, or is the newest and staged. 0
         requires a new workflow. `if_hash` makes the same check by `hash`.
@@ -787,8 +797,9 @@ class Client:
         body |= {"name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
-        options = {"hold": stage, "reason": reason, "from_file": from_file, "check_callers": check_callers}
+        options = {"hold": stage, "reason": reason, "from_file": from_file}
         body |= {option: value for option, value in options.items() if value}
+        body["check_callers"] = check_callers
         if if_version is not None:
             body["if_version"] = if_version
         if if_hash is not None:

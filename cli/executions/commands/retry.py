@@ -21,4 +21,4 @@ from thaiyyal.client import Client
 
 PARENT = "executions"
 
-command = change_command(Client.retry, before=note_failing_again, can_resend=True)
+command = change_command(Client.retry, before=note_failing_again, can_resend=True, can_repeat=True)

@@ -13,11 +13,17 @@ from __future__ import annotations
 import click
 
 from cli.common.approval_options import change_request_options
-from cli.common.consent import RESEND_UNKNOWN, resend_unknown_option, with_consent
+from cli.common.consent import resend_unknown_option
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
-from cli.executions.batch_changes import by_option, reason_option, show_changed
+from cli.executions.batch_changes import (
+    by_option,
+    reason_option,
+    repeat_writes_option,
+    show_changed,
+    with_retry_consent,
+)
 from thaiyyal.client import Execution
 
 PARENT = "executions"
@@ -29,6 +35,7 @@ PARENT = "executions"
 @click.option("--value", metavar="JSON|@FILE", default="null", help="Value to use as the step's result.")
 @click.option("--path", metavar="0,2", default="", help="Loop iteration, if the step is inside loops.")
 @resend_unknown_option
+@repeat_writes_option
 @reason_option
 @by_option
 @change_request_options
@@ -40,6 +47,7 @@ def command(
     value: str,
     path: str,
     resend_unknown: bool,
+    repeat_writes: bool,
     reason: str,
     by: str,
     addresses: list[str],
@@ -51,13 +59,13 @@ def command(
     except ValueError:
         raise click.BadParameter(f"{path!r} is not a list of numbers", param_hint="--path") from None
 
-    def send(is_confirmed: bool) -> Execution:
+    def send(**given: bool) -> Execution:
         return call_node(
             addresses,
             lambda client: client.skip(
-                execution_id, step, result, path=indexes, reason=reason, by=by, resend_unknown=is_confirmed
+                execution_id, step, result, path=indexes, reason=reason, by=by, **given
             ),
         )
 
-    execution = with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
+    execution = with_retry_consent(send, resend_unknown=resend_unknown, repeat_writes=repeat_writes)
     show_changed([(execution.id, execution)], as_json=as_json)

@@ -129,8 +129,7 @@ def register_command(
         is_generic = workflow_id is None and name.lower() == GENERIC_NAME and not declared_id(origin.source)
         if is_generic and isinstance(content, str):
             await _refuse_generic_name(client, file, content)
-        register = partial(
-            client.register_workflow,
+        return await client.register_workflow(
             content,
             workflow_id=workflow_id,
             name=name,
@@ -138,13 +137,8 @@ def register_command(
             signatures=texts,
             stage=hold,
             reason=reason,
+            check_callers=not force,
         )
-        try:
-            return await register(check_callers=not force)
-        except ApiError as refusal:
-            if refusal.code != "unknown_field" or "check_callers" not in refusal.detail:
-                raise
-        return await register()  # Older nodes do not know `check_callers`.
 
     try:
         workflow = call_node(addresses, work)

@@ -182,7 +182,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "callers_break": ProblemKind(
         409,
         "The change would break callers of this workflow",
-        "Fix the callers first, or continue with `--force` (`force`; for a registration, omit `check_callers`).",
+        "Fix the callers first, or continue with `--force` (`force`; for a registration, `check_callers: false`).",
     ),
     "data_shared": ProblemKind(
         409,

@@ -195,10 +195,20 @@ class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
         """The target step and loop path. None means any step that waits for the signal."""
         return None
 
+    @property
+    def request_digest(self) -> str:
+        """The digest that detects a reused idempotency key. "" accepts any repetition of the key."""
+        return ""
+
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         try:
             return await leader.signals.send(
-                self.execution_id, self.name, self.payload, key=self.key, at=self.at
+                self.execution_id,
+                self.name,
+                self.payload,
+                key=self.key,
+                digest=self.request_digest,
+                at=self.at,
             )
         except Conflict as error:
             if not in_doubt or leader.state.level >= IDEMPOTENCY_KEYS_LEVEL:  # the history has the key
@@ -219,6 +229,13 @@ class SendSignalToStep(SendSignal, frozen=True, tag=8):
 
     step: str = ""
     path: tuple[int, ...] = ()
+    require_path: bool = True  # Only a leader of release 0.23.0 reads this, in `SendSignalByKey`.
+    digest: str = ""  # See `signal_digest`.
+
+    @property
+    def request_digest(self) -> str:
+        """The digest that detects a reused idempotency key."""
+        return self.digest
 
     @property
     def at(self) -> StepLocation | None:
@@ -229,14 +246,13 @@ class SendSignalToStep(SendSignal, frozen=True, tag=8):
 class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
     """Sends a signal to the execution that a business key names now. See `commands.SignalByKey`."""
 
-    require_path: bool = True  # Only a leader of release 0.23.0 reads this.
-
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
         return await leader.signals.send(
             self.execution_id,
             self.name,
             self.payload,
             key=self.key,
+            digest=self.digest,
             at=self.at,
             by_key=True,
         )

@@ -50,6 +50,7 @@ from node.coordinator.run.lifecycle.children import (
     outcome_of,
     resume_with_child_outcome,
 )
+from node.coordinator.run.lifecycle.idempotency_keys import forks_of
 from node.coordinator.run.lifecycle.limits import admit_waiters, give_slot, reject_at_limit
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS, add_journal_entry
 from node.coordinator.run.lifecycle.resolution import reopen, scope_done

@@ -19,6 +19,7 @@ from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
+from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_if_large
 from thaiyyal.api.executions.starts import new_idempotency_key
 from thaiyyal.models import Execution, parse_execution
@@ -139,6 +140,7 @@ class BreakpointCalls:
             body["path"] = [*path]
         if input is not _UNSET:
             body["input"] = await upload_if_large(self._connection, input)
+        execution_id = await fixed_id(self._connection, execution_id)
         route = f"/v1/executions/{quote(execution_id, safe='')}/continue"
         return parse_execution(await self._connection.call("POST", route, body=body, key=key))
 

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
+from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal.api.executions.starts import Payload, new_idempotency_key, parse_payload
 from thaiyyal.models import Execution, parse_execution
@@ -111,6 +112,6 @@ async def fork(
         "key": key,
     }
     body = {name: value for name, value in given.items() if value is not None}
-    route = f"/v1/executions/{quote(execution_id, safe='')}/fork"
+    route = f"/v1/executions/{quote(await fixed_id(connection, execution_id), safe='')}/fork"
     response = await connection.call("POST", route, body=body, key=key)
     return decode(ForkPreview, response) if dry_run else parse_execution(response)

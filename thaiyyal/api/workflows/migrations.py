@@ -19,6 +19,7 @@ from thaiyyal._aliases import RenamedField
 from thaiyyal._backoff import Backoff
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import computed, decode, decode_all
+from thaiyyal._transport.key_addresses import fixed_id
 
 _POLL_FIRST_S, _POLL_MAX_S = 0.05, 0.5
 _DRY_RUN_TIMEOUT_S: Final = 60.0
@@ -89,10 +90,11 @@ class MigrationCalls:
         Select them with `from_version` or `executions`. With `resend_unknown`, an in-doubt write is resent with its
         idempotency key. `wait_s` limits how long an execution is paused while its running step finishes.
         """
+        ids = None if executions is None else [await fixed_id(self._connection, id) for id in executions]
         body = {
             "to": to,
             "from": from_version,
-            "executions": None if executions is None else [*executions],
+            "executions": ids,
             "resend_unknown": resend_unknown,
             "wait_s": wait_s,
             "reason": reason,

@@ -1,7 +1,8 @@
 """Refuses to repeat a write under a new idempotency key, unless the caller has set `repeat_writes`.
 
-A fork, a resent delivery and an edited input all use new keys, so even a repeatable write may take effect twice. A
-write needs no consent if it was definitely refused, never reached, or compensated.
+A fork, a resent delivery and an edited input all use new keys, so even a repeatable write may take effect twice. For
+the same reason, a retry must not repeat the write of a fork. A write needs no consent if it was definitely refused,
+never reached, or compensated.
 
 The writes of an execution that has not ended all count as sent, because it may send them at any moment. The decision
 therefore does not depend on whether one of them is sent just before or just after the check.
@@ -14,9 +15,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from node.api.shared.writes.report import CHILDREN_MAX, StepAtPath
-from node.api.shared.writes.resent import NAMES_MAX, join_names
+from node.api.shared.writes.resent import NAMES_MAX, InDoubtCheck, join_names
 from node.coordinator.interface.executions import EntryKind, Program, RetryState, operation_of, place_key
-from node.coordinator.interface.rules import child_link, format_place, undone_steps, with_retry_state
+from node.coordinator.interface.rules import (
+    AnyEntry,
+    child_link,
+    forks_of,
+    format_place,
+    undone_steps,
+    with_retry_state,
+)
 from node.coordinator.interface.state import PHASE_MASK, Execution, SegmentPhase
 from node.coordinator.interface.views import ForkPreview
 from node.errors import ConsentRequired, Forbidden, NotFound, NotRecorded
@@ -62,6 +70,50 @@ async def check_fork(
             "To avoid that, fork from a later step, or continue a failed execution with `thaiyyal-node executions "
             "retry`",
         )
+
+
+class RetryCheck(InDoubtCheck):
+    """Checks a retry for in-doubt writes, and for writes that a fork has made. The step `skipped` does not run."""
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        *,
+        resend_unknown: bool = False,
+        repeat_writes: bool = False,
+        skipped: str = "",
+    ) -> None:
+        super().__init__(coordinator)
+        self._resend_unknown, self._repeat_writes, self._skipped = resend_unknown, repeat_writes, skipped
+
+    async def retry(self, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool]) -> None:
+        """Check the unfinished steps of a failed execution."""
+        if not self._repeat_writes:
+            await self._check_forks(x, program)
+        if not self._resend_unknown:
+            await super().retry(x, program, runs_again)
+
+    async def _check_forks(self, x: Execution, program: Program) -> None:
+        coordinator, reader = self._coordinator, _ChildReader(self._coordinator)
+        pending = [
+            step
+            for step, segment in _effects(program).items()
+            if step != self._skipped
+            and program.scope_of[segment] not in program.handler_of
+            and _outer_phase(x, program, segment) not in _SETTLED
+        ]
+        forks = forks_of(coordinator.state, x.tenant, x.id) if pending else []
+        for count, id in enumerate(forks):  # The list grows by the forks of each fork.
+            names = [f"any write in fork {id}"]
+            if count < CHILDREN_MAX:
+                with suppress(NotFound, Forbidden):
+                    fork, plan = await coordinator.executions.live_or_ended(id)
+                    sent = _SentWrites(coordinator, fork, Program(plan))
+                    places = [(step, ()) for step in pending if step in sent.steps]
+                    names = await reader.names(sent, places, f" in fork {id}")
+            if names:
+                raise _refusal("the retry", names, None, "To avoid that, leave this execution as it is")
+            forks += forks_of(coordinator.state, x.tenant, id)
 
 
 async def check_rerun(coordinator: Coordinator, execution_id: str) -> None:

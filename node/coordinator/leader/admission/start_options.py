@@ -20,6 +20,7 @@ from node.coordinator.leader.security.authorization_context import raise_denied
 from node.coordinator.leader.security.authorizer import Authorizer, workflow_of
 from node.coordinator.leader.versions.definition_checks import check_requirement
 from node.coordinator.run.lifecycle.business_keys import NO_OPTIONS, StartOptions
+from node.coordinator.run.lifecycle.idempotency_keys import first_receiver
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
 from node.feature_levels import LEVEL_0_23
@@ -110,13 +111,17 @@ class StartOptionResolver:
         """
         if (signal := options.signal) is None:
             return options
-        live = self._state().business_keys.users(
-            (request.tenant, request.workflow_id or "", options.business_key)
-        )
+        key = (request.tenant, request.workflow_id or "", options.business_key)
+        live = self._state().business_keys.users(key)
         plans = dict.fromkeys([plan, *[x.plan for x in live]])
         readers = self._signal_steps.readers(plans, signal.name, required=plan if signal.starts else b"")
         by = request.by.subject if request.by is not None else ""
-        return replace(options, signal=replace(signal, by=by, readers=readers))
+        earlier = first_receiver(self._state(), key, signal.key)[1]
+        is_classified = request.marks is not None or any(x.key_rows for x in live)
+        digest = self._cipher.stored_digest(
+            request.tenant, signal.digest, earlier, is_classified=is_classified
+        )
+        return replace(options, signal=replace(signal, by=by, readers=readers, digest=digest))
 
     def conflict_text(self, request: StartRequest, reason: str) -> str:
         """Return the message for a start whose key is in use. It names the holder only to callers who may read it."""

@@ -9,6 +9,7 @@ from node.coordinator.leader.security.value_guard import SignalEncryption, Signa
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
 from node.coordinator.state.executions.execution import Execution
+from node.feature_levels import LEVEL_0_24
 from node.language.messages import ControlPlan
 from node.values.references import fields_of, object_of
 
@@ -46,6 +47,22 @@ class SignalCipher:
         self._guard = replica.state.extensions.only(ValueGuard)
         self.encryption: SignalEncryption | None = None
         """Access to the encryption keys, or None if this node encrypts nothing."""
+
+    def stored_digest(
+        self, tenant: str, digest: str, earlier: str | None = None, *, is_classified: bool
+    ) -> str:
+        """Return the form in which a signal's digest is stored: `earlier` if that is one of its forms.
+
+        The result is "" below feature level 21.
+        """
+        if not digest or self._replica.state.level < LEVEL_0_24:
+            return ""
+        forms = (
+            self.encryption.business_key_forms(tenant, digest, is_classified)
+            if self.encryption
+            else (digest,)
+        )
+        return earlier if earlier is not None and earlier in forms else forms[0]
 
     async def decrypt(self, x: Execution, value: bytes) -> bytes:
         """Return a value's plaintext, for use within the node only."""

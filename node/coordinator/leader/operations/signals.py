@@ -53,7 +53,7 @@ from node.coordinator.run.approvals.decisions import (
     with_decider,
 )
 from node.coordinator.run.interventions.operation_rules import ended_text
-from node.coordinator.run.lifecycle.idempotency_keys import first_receiver
+from node.coordinator.run.lifecycle.idempotency_keys import first_receiver, reused_signal_key
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.key_index import business_key_of
@@ -107,6 +107,7 @@ class SignalHandler:
         payload: bytes,
         *,
         key: str | None = None,
+        digest: str = "",
         at: StepLocation | None = None,
         by_key: bool = False,
     ) -> ExecutionView:
@@ -118,7 +119,8 @@ class SignalHandler:
         that have the same business key.
 
         Raises NotFound, Overloaded, or Conflict if the execution has ended or is ending. Raises RequestInvalid if no
-        step will wait for the signal, or if it is an invalid or unauthorized decision.
+        step will wait for the signal, if it is an invalid or unauthorized decision, or if the key was used with another
+        `digest`.
         """
         self._executions.live(id)  # A caller without access gets that error, even under overload.
         overloaded = self._admission.signal_refusal(self._replica.state)
@@ -129,14 +131,15 @@ class SignalHandler:
         )
         is_current = False
         for _ in range(TRIES_MAX):
-            if by_key and (repeated := await self._repeated_by_key(id, key)) is not None:
+            if by_key and (repeated := await self._repeated_by_key(id, key, digest)) is not None:
                 return repeated
             x = self._executions.live(id)
-            if x is not None and key is not None and key in (x.signal_ids or {}):
+            if x is not None and key is not None and key in (known := x.signal_ids or {}):
+                self._check_repetition(x, known[key], digest)
                 return self._view_with_signal(x, name)
             try:
                 if x is None:
-                    return await self._send_to_ended(id, key)
+                    return await self._send_to_ended(id, key, digest)
                 migrations = times_migrated(x)
                 validated = await self._validate(x, name, payload, at)
             except (NotFound, Conflict, RequestInvalid):
@@ -146,8 +149,9 @@ class SignalHandler:
                 is_current = True
                 continue
             by = resolve_actor()[0] if self._replica.state.level >= EXTENDED_FIELDS_LEVEL else ""
+            stored = self._signal_cipher.stored_digest(x.tenant, digest, is_classified=bool(x.key_rows))
             command = (c.SignalByKey if by_key else c.Signal)(
-                id, name, validated.payload, key, by, validated.to, validated.segments, migrations
+                id, name, validated.payload, key, by, validated.to, validated.segments, migrations, stored
             )
             try:
                 x = await self._commands.propose(command, size=len(validated.payload) + len(name) + len(by))
@@ -157,11 +161,21 @@ class SignalHandler:
             return self._view_with_signal(x, name)
         raise refusal
 
-    async def _repeated_by_key(self, id: str, key: str | None) -> ExecutionView | None:
+    def _check_repetition(self, x: Execution, earlier: str | None, digest: str) -> None:
+        """Raise RequestInvalid if a signal differs from the earlier one with the same idempotency key."""
+        stored = self._signal_cipher.stored_digest(x.tenant, digest, earlier, is_classified=bool(x.key_rows))
+        if (refused := reused_signal_key(earlier, stored)) is not None:
+            raise RequestInvalid(
+                f"{refused.message}; use a different key for this request", code=Conflict.code
+            )
+
+    async def _repeated_by_key(self, id: str, key: str | None, digest: str) -> ExecutionView | None:
         """Return the view of the execution that has already received this signal by key, or None."""
-        business_key = business_key_of(await self._executions.find(id))
-        if not (first := first_receiver(self._replica.state, business_key, key)):
+        x = await self._executions.find(id)
+        first, earlier = first_receiver(self._replica.state, business_key_of(x), key)
+        if not first:
             return None
+        self._check_repetition(x, earlier, digest)
         try:
             view = await self._executions.view_by_id(first)
         except NotFound:  # It is no longer retained.
@@ -173,10 +187,11 @@ class SignalHandler:
         waits = sorted(awaited_now(x))[:names_shown_max]
         return replace(self._executions.view(x), signal=SignalView(name not in (x.signals or {}), waits))
 
-    async def _send_to_ended(self, id: str, key: str | None) -> ExecutionView:
+    async def _send_to_ended(self, id: str, key: str | None, digest: str) -> ExecutionView:
         """Acknowledge a repeated signal that the ended execution had received. Raises Conflict for a new one."""
         x, plan = await self._executions.ended(id)
-        if key is not None and (key in (x.signal_ids or {}) or _has_taken(x, key)):
+        if key is not None and key in (known := _received_keys(x)):
+            self._check_repetition(x, known[key], digest)
             return replace(
                 view_of(x, plan, nobody_runs, meters=self._executions.meters), signal=SignalView(True, [])
             )
@@ -343,11 +358,10 @@ def _check_not_migrated(x: Execution, program: Program) -> None:
         raise Conflict(f"execution {x.id} was migrated in the meantime; send the signal again")
 
 
-def _has_taken(x: Execution, key: str) -> bool:
-    """Return whether the history contains a signal with this idempotency key."""
-    return any(
-        entry.kind == EntryKind.OPERATION and operation_of(entry).get("_key") == key for entry in x.journal
-    )
+def _received_keys(x: Execution) -> dict[str, str | None]:
+    """Return the digest of each signal that an ended execution has received, by idempotency key."""
+    entries = (operation_of(entry) for entry in x.journal if entry.kind == EntryKind.OPERATION)
+    return {each["_key"]: each.get("_digest") for each in entries if "_key" in each} | (x.signal_ids or {})
 
 
 def _no_receiver_error(

@@ -21,7 +21,7 @@ from node.coordinator.run.lifecycle.admission import (
     admit_after_rate,
 )
 from node.coordinator.run.lifecycle.business_keys import gate_time_reached
-from node.coordinator.run.lifecycle.idempotency_keys import first_receiver, remember_signal
+from node.coordinator.run.lifecycle.idempotency_keys import first_receiver, remember_signal, reused_signal_key
 from node.coordinator.run.lifecycle.resolution import withdraw
 from node.coordinator.run.lifecycle.results import apply_result
 from node.coordinator.run.lifecycle.termination import end_execution, expire_execution
@@ -246,6 +246,7 @@ class Signal(Command, frozen=True, tag=8):
     )
     segments: list[int] | None = None  # None: any name will do
     migrations: int = 0  # `times_migrated` when it was validated; from feature level 10 on
+    digest: str = ""  # of the request, to detect a reused key; from feature level 21 on
 
     def apply(self, t: Transition) -> CommandResponse:
         if (refused := self.refusal(t)) is not None:
@@ -254,7 +255,9 @@ class Signal(Command, frozen=True, tag=8):
         if self.key not in (x.signal_ids or ()):
             program, to = t.state.definitions[x.plan].program, self._target(x)
             t.touch(x, self)
-            accept_signal(t, x, program, self.name, self.payload, key=self.key, by=self.by, to=to)
+            accept_signal(
+                t, x, program, self.name, self.payload, key=self.key, digest=self.digest, by=self.by, to=to
+            )
         return x
 
     def _target(self, x: Execution) -> tuple[Scope, Attempt] | None:
@@ -271,7 +274,7 @@ class Signal(Command, frozen=True, tag=8):
         if missing:
             return CommandRefused("payload_unknown", missing)
         if self.key is not None and x.signal_ids is not None and self.key in x.signal_ids:
-            return None
+            return reused_signal_key(x.signal_ids[self.key], self.digest)
         if self.migrations != times_migrated(x):
             return CommandRefused(
                 "conflict", f"execution {x.id} was migrated in the meantime; send the signal again"
@@ -310,11 +313,11 @@ class SignalByKey(Signal, frozen=True, tag=510):
 
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
-        if x is not None and first_receiver(t.state, business_key_of(x), self.key):
+        if x is not None and first_receiver(t.state, business_key_of(x), self.key)[0]:
             return CommandRefused("conflict", f"signal {self.name} has already been received")
         response = Signal(*astuple(self)).apply(t)  # A recording stores it as a plain signal.
         if isinstance(response, Execution):
-            remember_signal(t.state, business_key_of(response), self.key, response.id)
+            remember_signal(t.state, business_key_of(response), self.key, self.digest, response.id)
         return response
 
     def audit_description(self) -> AuditDescription:

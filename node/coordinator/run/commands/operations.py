@@ -31,6 +31,7 @@ from node.coordinator.run.lifecycle.admission import (
 from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE, why_key_in_use
 from node.coordinator.run.lifecycle.idempotency_keys import (
     key_limit_refusal,
+    remember_fork,
     remember_key,
     response_if_repeated,
 )
@@ -349,6 +350,8 @@ class Fork(Command, frozen=True, tag=36):
         if in_use := why_key_in_use(state, business_key_of(x)):
             return CommandRefused(KEY_IN_USE, f"execution {x.origin} cannot be forked while {in_use}")
         remember_key(state, self)
+        if state.level >= LEVEL_0_24 and x.origin:
+            remember_fork(state, x.tenant, x.origin, x.id)
         x.created_at = t.now
         entry = operation_entry(
             t.now, "execution_forked", origin=x.origin, **self._history_details(), **attribution_of(self)

@@ -32,6 +32,7 @@ from node.coordinator.run.lifecycle.idempotency_keys import (
     remember_signal,
     response_if_joined,
     response_if_repeated,
+    reused_signal_key,
 )
 from node.coordinator.run.lifecycle.keyed_signals import choose_receiver
 from node.coordinator.run.lifecycle.termination import end_execution
@@ -191,8 +192,17 @@ class Start(Command, frozen=True, tag=1, gc=False):
         program = definition.program
         if key is not None:
             if (signal := options.signal) is not None:
-                accept_signal(t, x, program, signal.name, signal.payload, key=signal.key, by=signal.by)
-                remember_signal(state, key, signal.key, x.id)
+                accept_signal(
+                    t,
+                    x,
+                    program,
+                    signal.name,
+                    signal.payload,
+                    key=signal.key,
+                    digest=signal.digest,
+                    by=signal.by,
+                )
+                remember_signal(state, key, signal.key, signal.digest, x.id)
             begin_keyed(t, x, program, key[2], options, passes_budgets=self.passes_budgets)
         else:
             is_unlimited = program.workflow_concurrency is None and program.workflow_rate is None
@@ -243,8 +253,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
         self, t: Transition, key: BusinessKey, signal: KeyedSignal
     ) -> StartAccepted | CommandRefused | None:
         """Deliver the signal to a live execution of the key. Return None if it needs a new execution."""
-        if earlier := first_receiver(t.state, key, signal.key):
-            return StartAccepted(earlier, t.state.executions.get(earlier), True)
+        earlier, digest = first_receiver(t.state, key, signal.key)
+        if earlier:
+            repeated = StartAccepted(earlier, t.state.executions.get(earlier), True)
+            return reused_signal_key(digest, signal.digest) or repeated
         if missing := t.state.payloads.reference_problem(self.tenant, signal.payload):
             return CommandRefused("payload_unknown", missing)
         x = choose_receiver(t.state, key, signal, self.row.id if self.row is not None else b"")
@@ -252,12 +264,20 @@ class Start(Command, frozen=True, tag=1, gc=False):
             return x
         readers = signal.readers[x.plan]
         command = Signal(
-            x.id, signal.name, signal.payload, signal.key, signal.by, None, readers, times_migrated(x)
+            x.id,
+            signal.name,
+            signal.payload,
+            signal.key,
+            signal.by,
+            None,
+            readers,
+            times_migrated(x),
+            signal.digest,
         )
         if (refused := command.refusal(t) or self._claim_existing(t, x, "signalled")) is not None:
             return refused
         command.apply(t)
-        remember_signal(t.state, key, signal.key, x.id)
+        remember_signal(t.state, key, signal.key, signal.digest, x.id)
         return StartAccepted(x.id, x)
 
     def _claim_existing(self, t: Transition, x: Execution, how: str) -> CommandRefused | None:

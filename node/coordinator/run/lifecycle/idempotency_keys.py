@@ -89,16 +89,43 @@ def response_if_joined(state: State, command: KeyedRequest) -> StartAccepted | N
     return StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
 
 
-def remember_signal(state: State, business_key: BusinessKey, key: str | None, execution_id: str) -> None:
+def remember_signal(
+    state: State, business_key: BusinessKey, key: str | None, digest: str, execution_id: str
+) -> None:
     """Store which execution has received a signal by key, so that a repetition does not reach the next one."""
     if key is not None:
-        _remember(state, _signal_key(business_key, key), execution_id, b"")
+        _remember(state, _signal_key(business_key, key), execution_id, digest.encode())
 
 
-def first_receiver(state: State, business_key: BusinessKey, key: str | None) -> str:
-    """Return the ID of the execution that has received the signal with this idempotency key, or ""."""
+def first_receiver(state: State, business_key: BusinessKey, key: str | None) -> tuple[str, str]:
+    """Return the execution ID and the digest of the signal with this idempotency key. Both are "" for a new key."""
     earlier = None if key is None else state.dedupe.get(_signal_key(business_key, key))
-    return "" if earlier is None else earlier.execution_id
+    return ("", "") if earlier is None else (earlier.execution_id, earlier.digest.decode())
+
+
+def reused_signal_key(earlier: str | None, digest: str) -> CommandRefused | None:
+    """Return a refusal if the digests of two signals with the same idempotency key are both known, and differ."""
+    if not earlier or not digest or earlier == digest:
+        return None
+    text = "the idempotency key was used for a signal with another name, payload or step"
+    return CommandRefused("idempotency_key_reused", text)
+
+
+def remember_fork(state: State, tenant: str, origin: str, fork_id: str) -> None:
+    """Store that an execution has a fork, so that a retry does not repeat the fork's writes."""
+    _remember(state, _fork_key(tenant, origin, len(forks_of(state, tenant, origin))), fork_id, b"")
+
+
+def forks_of(state: State, tenant: str, origin: str) -> list[str]:
+    """Return the IDs of an execution's forks, oldest first."""
+    ids: list[str] = []
+    while (record := state.dedupe.get(_fork_key(tenant, origin, len(ids)))) is not None:
+        ids.append(record.execution_id)
+    return ids
+
+
+def _fork_key(tenant: str, origin: str, index: int) -> tuple[str, str]:
+    return f"{tenant}\nforks{SENDER_KEY_SUFFIX}", f"{origin}/{index}"
 
 
 def _signal_key(business_key: BusinessKey, key: str) -> tuple[str, str]:

@@ -230,16 +230,19 @@ def accept_signal(
     payload: bytes,
     *,
     key: str | None,
+    digest: str,
     by: str,
     to: tuple[Scope, Attempt] | None = None,
 ) -> None:
     """Record a new signal with its idempotency key and its sender, and deliver it."""
     if key is not None:
         x.signal_ids = x.signal_ids or {}
-        x.signal_ids[key] = None
+        x.signal_ids[key] = digest or None
         if len(x.signal_ids) > t.state.limits.signals_max:
             del x.signal_ids[next(iter(x.signal_ids))]  # evict the oldest; repetitions arrive soon
-    entry = operation_entry(t.now, "signal_received", name=name, by=by, _key=key) if by else None
+    entry = (
+        operation_entry(t.now, "signal_received", name=name, by=by, _key=key, _digest=digest) if by else None
+    )
     x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=name))
     deliver_signal(t, x, program, name, payload, to)
 

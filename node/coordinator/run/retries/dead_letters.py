@@ -239,7 +239,9 @@ def resolve_dead_letter(
 def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Purge an expired dead letter. One that a `RetentionRule` retains is extended by up to a day instead."""
     dead_letters = t.state.deadletters.letters
-    if _needs_a_person(t, program, attempt, dead_letters[attempt.dead].error):  # It predates feature level 21.
+    if _needs_a_person(
+        t, program, attempt, dead_letters[attempt.dead].error
+    ):  # It predates feature level 21.
         attempt.due = 0.0
         dead_letters[attempt.dead] = replace(dead_letters[attempt.dead], expires=0.0)
         return

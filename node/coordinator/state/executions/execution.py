@@ -369,7 +369,7 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     ending: str = ""  # terminal status that follows when the last active attempt has reported
     error: StepError | None = None
     signals: dict[str, list[bytes]] | None = None  # received, not yet waited for
-    signal_ids: dict[str, None] | None = None
+    signal_ids: dict[str, str | None] | None = None  # `Signal.digest` by idempotency key
     held: int = 0  # total bytes of its values
     generation: int = 0  # part of idempotency keys; increases with a redrive
     parent: ParentAttempt | None = None

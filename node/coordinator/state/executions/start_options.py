@@ -20,6 +20,7 @@ class KeyedSignal(Struct, frozen=True, array_like=True):
     starts: bool = True  # Whether an execution is started if there is no receiver.
     row: bytes = b""  # The key row of the execution for which the payload was encrypted, if it is classified.
     readers: dict[bytes, list[int]] = {}  # From the leader: the segments that could wait for it, by plan.
+    digest: str = ""  # See `Signal.digest`.
 
 
 class StartOptions(Struct, frozen=True, array_like=True):

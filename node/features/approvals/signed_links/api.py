@@ -18,6 +18,7 @@ from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.openapi.schema import TEXT, query
+from node.api.requests.signal_digest import signal_digest
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
@@ -213,25 +214,27 @@ async def _send(call: Call, claims: LinkClaims) -> None:
     headers, query = header_map(call.request.headers.items()), call.request.rel_url.raw_query_string
     body = await call.any_body()
 
-    def read() -> tuple[bytes, str]:
+    def read() -> tuple[bytes, str, str]:
         delivery = read_delivery(None, "POST", headers, query, body)
         value: Value = delivery.event["body"] if body else delivery.event["query"] or None
         payload = codec.encode(_decision_from_form(value) if target.takes == "decision" else value)
         signed = (
             f"id {delivery.id}".encode() if delivery.id is not None else b"%b?%b" % (body, query.encode())
         )
+        content = signal_digest(signal, codec.encode(value)) if delivery.has_idempotency_key else ""
         # a keyed hash does not reveal the body
-        return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32]
+        return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32], content
 
     try:
-        payload, digest = await call.server.bodies.decode(len(body), read)
+        payload, digest, content = await call.server.bodies.decode(len(body), read)
     except (TooManyFormFields, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
     _set_link_caller(call, claims, target)
     key = f"link/{signal}/{digest}"
     try:
         if claims.round or call.node.level() >= LEVEL_0_23:
-            await call.call_leader(SendSignalToStep(id, signal, payload, key, *(claims.round or ("", ()))))
+            step, path = claims.round or ("", ())
+            await call.call_leader(SendSignalToStep(id, signal, payload, key, step, path, digest=content))
         else:
             await call.call_leader(SendSignal(id, signal, payload, key))
     except (Conflict, RequestInvalid) as error:
@@ -250,6 +253,10 @@ def _decision_from_form(value: Value) -> Value:
 async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: LinkClaims) -> ThaiyyalError:
     """Convert the rejection of a signal to an error that is safe to show without a login."""
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
+    if code == "conflict" and isinstance(error, RequestInvalid):
+        return invalid_value(
+            "Idempotency-Key", "was used for a request with other content; use a different key"
+        )
     if code == "decision_invalid":
         return ApiError(code, f"this link expects an approval decision: {DECISION_FORMAT_HINT}")
     if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):

@@ -36,6 +36,7 @@ from node.api.requests.bodies import (
 )
 from node.api.requests.idempotency import idempotency_key_of
 from node.api.requests.short_ids import execution_id_of
+from node.api.requests.signal_digest import signal_digest
 from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.render import execution_reply
@@ -109,14 +110,24 @@ class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
     start: SignalStart | None = None
 
 
-class RetryBody(OperationBody, frozen=True, forbid_unknown_fields=True):
-    """The body of `POST /v1/executions/{id}/retry` and `/resume`.
+class ResumeBody(OperationBody, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/executions/{id}/resume`.
 
     The history records `reason` with the caller's login, and records `by` as `claimed_by`. Requests with the same `key`
     (or `Idempotency-Key` header) perform the operation only once.
     """
 
     resend_unknown: ResendUnknown = False
+
+
+class RetryBody(ResumeBody, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/executions/{id}/retry`.
+
+    The history records `reason` with the caller's login, and records `by` as `claimed_by`. Requests with the same `key`
+    (or `Idempotency-Key` header) perform the operation only once.
+    """
+
+    repeat_writes: RepeatWrites = False
 
 
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -131,6 +142,7 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
     by: ClaimedBy = ""
     key: ShortText | None = None
     resend_unknown: ResendUnknown = False
+    repeat_writes: RepeatWrites = False
 
 
 class ResolveWriteBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -248,7 +260,7 @@ async def pause(call: Call, body: OperationBody) -> AnyReply:
 
 
 @_operation_route("POST /v1/executions/{id}/resume", "resumeExecution")
-async def resume(call: Call, body: RetryBody) -> AnyReply:
+async def resume(call: Call, body: ResumeBody) -> AnyReply:
     """Resume a paused execution. The response is 202 once that is durable, or 409 if it is not paused.
 
     A step that `"on_exhausted": "pause"` has stopped runs again. If its write is in doubt and not repeatable, the
@@ -281,9 +293,12 @@ async def retry(call: Call, body: RetryBody) -> AnyReply:
 
     A write that has succeeded is not sent again. A write that is in doubt keeps its idempotency key, and is sent only
     if it is repeatable or `resend_unknown` is set. Otherwise the response is 409 with the code `consent_required`. The
-    code is `compensated` if the execution's writes have been compensated.
+    same holds for `repeat_writes`, if a fork has already made a write that the retry would send. The code is
+    `compensated` if the execution's writes have been compensated.
     """
-    return await _operate(call, RetryOperation(body.by, body.reason, body.resend_unknown), body.key)
+    return await _operate(
+        call, RetryOperation(body.by, body.reason, body.resend_unknown, body.repeat_writes), body.key
+    )
 
 
 @_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", "value")
@@ -295,7 +310,9 @@ async def skip(call: Call, body: SkipBody) -> AnyReply:
     """
     value = _NIL if body.value is UNSET else encode_raw_json(bytes(body.value), "value")
     step = call.parameters["step"]
-    operation = SkipOperation(step, tuple(body.path), value, body.by, body.reason, body.resend_unknown)
+    operation = SkipOperation(
+        step, tuple(body.path), value, body.by, body.reason, body.resend_unknown, body.repeat_writes
+    )
     return await _operate(call, operation, body.key)
 
 
@@ -426,7 +443,7 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     approval with choices accepts `{"choice": …}`. Form fields go in the same object.
 
     The status is 409 if the execution has ended, or if an approval is past its first round and is not waiting. It is
-    429 if the execution has too many unread signals.
+    429 if the execution has too many unread signals, and 422 if the idempotency key was used for a different signal.
     """
     name = call.parameters["name"]
     if not 0 < len(name) <= signal_chars_max:
@@ -437,23 +454,23 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
         text = "`path` requires `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
     key = idempotency_key_of(call, body.key) or ""
+    step, path = body.step or "", tuple(body.path)
+    digest = signal_digest(name, payload, step, path) if key else ""
     address = call.parameters.address if type(call.parameters) is KeyAddressedParameters else ""
     if body.start is not None:
         if not address or body.step:
             raise invalid_value("start", "needs WORKFLOW/KEY in place of the execution ID, and no `step`")
-        first = KeyedSignal(name, payload, key or None)
+        first = KeyedSignal(name, payload, key or None, digest=digest)
         return execution_reply(await signal_or_start(call, address, first, body.start))
     id = await execution_id_of(call)
     if address:
-        by_key = SendSignalByKey(id, name, payload, key, body.step or "", tuple(body.path))
+        by_key = SendSignalByKey(id, name, payload, key, step, path, digest=digest)
         return execution_reply(await signal_by_key(call, address, by_key))
     # Older leaders route signals only by name.
-    if body.step and (body.path or call.node.level() >= STEP_ADDRESSING_LEVEL):
-        return execution_reply(
-            await call.call_leader(SendSignalToStep(id, name, payload, key, body.step, tuple(body.path)))
-        )
-    signal_type = SendSignalToStep if call.node.level() >= LEVEL_0_23 else SendSignal
-    return execution_reply(await call.call_leader(signal_type(id, name, payload, key)))
+    if path or call.node.level() >= (STEP_ADDRESSING_LEVEL if step else LEVEL_0_23):
+        to_step = SendSignalToStep(id, name, payload, key, step, path, digest=digest)
+        return execution_reply(await call.call_leader(to_step))
+    return execution_reply(await call.call_leader(SendSignal(id, name, payload, key)))
 
 
 async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.api.shared.writes.repeated import RetryCheck
 from node.api.shared.writes.resent import InDoubtCheck
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.interface.views import (
@@ -92,9 +93,14 @@ async def operate(
     """Fork an execution, or apply any other operation with `OperationHandler.execute`."""
     if isinstance(operation, ForkOperation):
         return await fork(leader, execution_id, operation, key)
-    is_rerun = (
-        isinstance(operation, RetryOperation | SkipOperation | ResumeOperation)
-        and not operation.resend_unknown
-    )
-    check = InDoubtCheck(leader) if is_rerun else None
+    check = None
+    if isinstance(operation, ResumeOperation) and not operation.resend_unknown:
+        check = InDoubtCheck(leader)
+    elif isinstance(operation, RetryOperation | SkipOperation):
+        check = RetryCheck(
+            leader,
+            resend_unknown=operation.resend_unknown,
+            repeat_writes=operation.repeat_writes,
+            skipped=operation.step if isinstance(operation, SkipOperation) else "",
+        )
     return await leader.operations.execute(execution_id, operation, key=key, check=check)

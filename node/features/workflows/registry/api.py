@@ -84,8 +84,8 @@ class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
     With `if_version`, the request gets 409 unless that version is live, or is the newest and is staged or rolled back.
     0 allows only a new workflow. `if_hash` is the same check by `hash`.
 
-    The `live` label moves to the version, with `reason`, unless `hold` is set or the version was rolled back. With
-    `check_callers`, a move that breaks callers gets 409. `from_file` makes the version the `applied_version`.
+    The `live` label moves to the version, with `reason`, unless `hold` is set or the version was rolled back. A move
+    that breaks callers gets 409, unless `check_callers` is false. `from_file` makes the version the `applied_version`.
 
     To register a signed workflow, send the exact bytes of its JSON or YAML file as base64 in `file`, and the output of
     `ssh-keygen -Y sign -n thaiyyal-workflow` in `signatures`. The ID is the file's `workflow_id`. `id`, `workflow` and
@@ -106,7 +106,7 @@ class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
     hold: bool = False
     reason: ReasonText = ""
     from_file: bool = False
-    check_callers: bool = False
+    check_callers: bool = True
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):

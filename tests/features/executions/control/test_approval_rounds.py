@@ -72,6 +72,23 @@ def post(tenant: Tenant, link: str, **decision: Any) -> int:
             return error.code
 
 
+def test_identical_requests_to_the_links_of_two_iterations_both_count(tenant: Tenant) -> None:
+    steps = [
+        node("loop", "for_each", items=[1, 2], max_concurrency=1),
+        node("inside", "expression", expression="link('paid')"),
+        node("wait", "wait_signal", name="paid"),
+    ]
+    with tenant.client() as client:
+        id = client.start(
+            {"language": 2, "nodes": steps, "edges": edges("loop.item>inside", "inside>wait")}
+        ).id
+        for index in range(2):
+            reason_at(tenant, id, index)
+            link = str(client.at(id, path=[index], step="inside").step_values.gave)
+            assert [post(tenant, link, status="paid") for _ in range(2)] == [200, 200]
+        assert client.wait(id, timeout_s=20).status == "completed"
+
+
 def test_a_link_to_a_plain_approval_decides_only_its_own_item(tenant: Tenant) -> None:
     with tenant.client() as client:
         id = client.start(refunds()).id

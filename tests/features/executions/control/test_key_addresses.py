@@ -25,6 +25,8 @@ from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.nodes.login import headers as login
 from tests.waiting import eventually
+from thaiyyal import ApiError
+from thaiyyal._transport.connection import ClusterConnection
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -146,7 +148,26 @@ def test_a_repeated_signal_does_not_reach_the_next_holder(cluster: Cluster) -> N
     assert signal(cluster, flow, payload=1, key="one", start={}).json()["id"] == first
     assert signal(cluster, flow, payload=2, key="two").json()["id"] == second
     assert result(cluster, second)["payload"] == 2
-    assert [signal(cluster, flow, key=key).status for key in ("two", "three")] == [200, 409]
+    assert [signal(cluster, flow, payload=2, key=key).status for key in ("two", "three")] == [200, 409]
+
+
+def test_a_different_signal_with_a_used_key_is_rejected(cluster: Cluster) -> None:
+    flow = keyed(cluster, PAID, {"type": "wait_signal", "data": {"name": "shipped"}})
+    id = start(cluster, flow)
+
+    def statuses(url: str, **more: Any) -> list[int]:
+        sent = (("shipped", 1), ("paid", 2), ("paid", 1))
+        return [
+            admin_request(cluster, "POST", f"{url}/signals/{name}", {"payload": n, "key": "7", **more}).status
+            for name, n in sent
+        ]
+
+    assert signal(cluster, flow, payload=1, key="7").status == 202
+    assert statuses(f"/v1/executions/{id}") == statuses(path(flow)) == [422, 422, 202]
+    assert statuses(path(flow), start={}) == [422, 422, 202]
+    signal(cluster, flow, "shipped", payload=3, key="8")
+    assert result(cluster, id)["payload"] == 3
+    assert statuses(f"/v1/executions/{id}") == [422, 422, 200]
 
 
 def test_concurrent_signals_follow_the_restarts_of_one_execution(cluster: Cluster) -> None:
@@ -205,6 +226,31 @@ def test_the_commands_accept_a_key(tenant: Tenant) -> None:
     for words in (("why",), ("executions", "history"), ("executions", "watch"), ("logs",)):
         assert tenant.cli(*words, f"order/{KEY}").returncode == 0, words
     assert tenant.cli("debug", "replay", f"order/{KEY}").returncode == 0
+
+
+def test_a_resent_cancellation_does_not_reach_the_next_holder(
+    tenant: Tenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = ClusterConnection.call
+
+    async def twice(self: ClusterConnection, method: str, url: str, **options: Any) -> Any:
+        response = await call(self, method, url, **options)
+        if url.endswith("/cancel"):
+            with pytest.raises(ApiError, match="cancelled"):
+                await call(self, method, url, **options)
+        return response
+
+    monkeypatch.setattr(ClusterConnection, "call", twice)
+    with tenant.client() as client:
+        client.register_workflow(
+            {"language": 2, "nodes": [{"id": "a", **PAID}], "edges": []}, workflow_id="twice"
+        )
+        first, second = (
+            client.start(workflow_id="twice", business_key="7", on_conflict="queue").id for _ in range(2)
+        )
+        eventually(lambda: client.get(first).status == "waiting")
+        assert client.cancel("twice/7").id == first
+        assert client.get(second).status != "cancelled"
 
 
 def test_an_approval_is_named_by_the_key_of_its_execution(tenant: Tenant) -> None:

@@ -306,7 +306,7 @@ async def test_broken_callers_are_named_and_force_overrides_the_check(art):
     await register(art, workflow_calling("order@1"), "pinned")
     await register(art, workflow_calling("order", {"tax": 1}), "ready")
     needs = workflow_returning(3, inputs={"tax": {"required": True}})
-    await refused(register(art, needs, check_callers=True), "callers_break")
+    await refused(register(art, needs), "callers_break")
     found = (await register(art, needs, check_callers=True, hold=True)).compatibility
     assert [(each.caller, each.step, each.why) for each in found.callers] == [
         ("shop@1", "call", transcribed("tax"))

@@ -212,7 +212,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.OURS: "id",
         FieldContent.NAME: "name",
         FieldContent.VALUE: "payload",
-        FieldContent.TEXT: "key by",
+        FieldContent.TEXT: "key by digest",
     },
     "Pause": _OF_OPERATOR,
     "Resume": _OF_OPERATOR,

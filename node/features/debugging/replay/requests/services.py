@@ -79,9 +79,10 @@ class ReplaySignedLinks:
             approvals = LinkedApprovals(plan)
             approval = approvals.by_name.get(name)
             if approval is None:
-                signal, bounds = _old_signal(name, old_ids or {}), [LinkClaims(to)]
+                # Links that an earlier release recorded have no iteration or round, so all forms are looked up.
+                signal = _old_signal(name, old_ids or {})
+                bounds = [LinkClaims(to, iteration=path), LinkClaims(to)]
                 if (at := approvals.round_of(name, step, path)) is not None:
-                    # Links that were recorded before version 0.23 have no round, so both forms are looked up.
                     bounds.insert(0, LinkClaims(to, round=((old_ids or {}).get(at[0], at[0]), at[1])))
                 return self._url(signal, *bounds)
             bound = LinkClaims(to, path[: approvals.depth(approval, step)])

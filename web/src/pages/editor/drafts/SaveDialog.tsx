@@ -123,7 +123,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
         if_version: (before ?? own)?.version ?? 0,
         if_hash: (before ?? own)?.hash || undefined,
         hold: mode !== "live" || undefined,
-        check_callers: (mode === "live" && !isForced) || undefined,
+        check_callers: mode === "live" && !isForced,
       })
       draft.saved()
       const version = saved.version === saved.live_version ? undefined : `${saved.version}`
