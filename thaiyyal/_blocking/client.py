@@ -590,6 +590,7 @@ class SyncClient(BlockingClient):
         key: str | None = None,
         step: str | None = None,
         path: Sequence[int] = (),
+        require_path: bool = True,
         start: Mapping[str, Any] | None = None,
     ) -> Execution:
         """Send a signal to the step that waits for it now or later.
@@ -601,13 +602,23 @@ class SyncClient(BlockingClient):
         each call generates its own key, so a retry after a lost connection is safe.
 
         `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. An approval in a
-        loop rejects a signal without them, unless only its first iteration is waiting.
+        loop rejects a signal without them, unless only its first iteration is waiting. Only a node of release 0.23.0
+        skips this check without `require_path`.
 
         `execution_id` can be `WORKFLOW/KEY`. With `start`, such as `{"inputs": {…}}`, the workflow is started if no
         execution with that business key can receive the signal. `start` can also have `version`, `priority` and `tags`.
         """
         return self._wait(
-            self._calls.signal(execution_id, name, payload, key=key, step=step, path=path, start=start)
+            self._calls.signal(
+                execution_id,
+                name,
+                payload,
+                key=key,
+                step=step,
+                path=path,
+                require_path=require_path,
+                start=start,
+            )
         )
 
     def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:

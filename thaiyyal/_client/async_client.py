@@ -671,6 +671,7 @@ class Client:
         key: str | None = None,
         step: str | None = None,
         path: Sequence[int] = (),
+        require_path: bool = True,
         start: Mapping[str, Any] | None = None,
     ) -> Execution:
         """Send a signal to the step that waits for it now or later.
@@ -682,7 +683,8 @@ class Client:
         each call generates its own key, so a retry after a lost connection is safe.
 
         `step` and `path` send the signal to one iteration of a step in a loop, which must be waiting. An approval in a
-        loop rejects a signal without them, unless only its first iteration is waiting.
+        loop rejects a signal without them, unless only its first iteration is waiting. Only a node of release 0.23.0
+        skips this check without `require_path`.
 
         `execution_id` can be `WORKFLOW/KEY`. With `start`, such as `{"inputs": {…}}`, the workflow is started if no
         execution with that business key can receive the signal. `start` can also have `version`, `priority` and `tags`.
@@ -696,8 +698,8 @@ class Client:
             body["start"] = {**start, "inputs": inputs}
         if step or path:
             body |= {"step": step, "path": list(path)}
-        else:
-            try:  # Release 0.23.0 protects the rounds of an approval only on request.
+        elif require_path:
+            try:
                 strict = {**body, "require_path": True}
                 return parse_execution(await self._connection.call("POST", url, body=strict, key=key))
             except ApiError as error:  # nodes before version 0.23 reject the field
