@@ -148,6 +148,8 @@ def test_an_unsaved_workflow_captures_a_request_whose_fields_are_dragged_into_a_
     press(page, "Add trigger")
     press(dialog, "Save workflow…")
     dialog.get_by_label("Workflow ID").fill("listened")
+    expect(dialog.get_by_label("Include pinned sample data")).not_to_be_checked()
+    dialog.get_by_label("Include pinned sample data").check()
     press(dialog, "Save")
     expect(page).to_have_url(re.compile("/workflows/listened"))
     with studio.cluster.client() as client:

@@ -14,7 +14,7 @@ import { countBrokenCallers, Callers, useCompatibility } from "../../../releases
 import { type Labels, LIVE, versionStatusOf, versionUrl } from "../../../releases/labels"
 import { go } from "../../../route"
 import { isSameVersion, planSave, type RemoteVersions, describeSave, describeWarning } from "./savePlan"
-import { areEquivalent, withoutPins } from "./merge"
+import { areEquivalent, isDeepEqual, withoutPins } from "./merge"
 import { MergeReview, useMerge } from "./MergeReview"
 import type { DraftHistory } from "./useDraftHistory"
 
@@ -60,7 +60,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
   const [typed, setId] = useState<string>()
   const id = typed ?? (isIdTaken ? "" : suggestedId)
   const [description, setDescription] = useState("")
-  const [includesPins, setIncludesPins] = useState(true)
+  const [chosenPins, setIncludesPins] = useState<boolean>()
   const isSameWorkflow = base?.id === id
   const [mergesStaged, setMergesStaged] = useState<boolean>()
   const [chosenMode, setMode] = useState<ReleaseMode>()
@@ -77,14 +77,17 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
   const parentVersion = before?.version ?? 0
   const definitionToSave = merging.merge?.definition ?? definition
   const pins = definitionToSave._samples
+  /** New pins can hold real data, so they are saved only on request. Until then, the saved pins stay. */
+  const savedPins = (newer ?? base)?.workflow?._samples
+  const hasNewPins = !!pins && Object.keys(pins).length > 0 && !isDeepEqual(pins, savedPins)
+  const includesPins = chosenPins ?? !hasNewPins
+  const withChosenPins = (one: Definition): Definition =>
+    includesPins ? one : { ...withoutPins(one), ...(hasNewPins && savedPins ? { _samples: savedPins } : {}) }
   const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null, { live: false })
   /** Until all cluster members support labels, even a layout change creates a version, which is live immediately. */
   const hasLabels = labels.error?.status !== 409
   const same = [remote?.current, remote?.newest].find(
-    (one) =>
-      hasLabels &&
-      one &&
-      areEquivalent(one.workflow!, includesPins ? definitionToSave : withoutPins(definitionToSave)),
+    (one) => hasLabels && one && areEquivalent(one.workflow!, withChosenPins(definitionToSave)),
   )
   const live = current?.live_version
   const releasing = current?.releasing_version
@@ -119,7 +122,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
         id,
         name: toSave.name ?? base?.name ?? "",
         description,
-        workflow: includesPins ? toSave : withoutPins(toSave),
+        workflow: withChosenPins(toSave),
         if_version: (before ?? own)?.version ?? 0,
         if_hash: (before ?? own)?.hash || undefined,
         hold: mode !== "live" || undefined,
@@ -209,7 +212,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
             hint={
               includesPins
                 ? "Sample data is not encrypted, and anyone who can read the workflow can see it. Do not include real data."
-                : "The sample data will be deleted with the draft."
+                : `${hasNewPins ? "New and changed" : "The"} sample data will be deleted with the draft.`
             }
           />
         )}
