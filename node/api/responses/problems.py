@@ -68,7 +68,7 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
         409,
         "The request needs explicit consent",
         "Nothing was changed. If you accept the effect that the error describes, send the request again with the field "
-        "in `problems` set to true: `resend_unknown`, `repeat_writes` or `remove_all`.",
+        "in `problems` set to true, such as `resend_unknown` or `repeat_writes`.",
     ),
     "not_recorded": ProblemKind(
         409,
