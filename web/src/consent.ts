@@ -9,10 +9,10 @@ export async function withConsent<T>(body: object, send: (body: object) => Promi
     return await send(body)
   } catch (error) {
     const field = error instanceof Problem && error.code === "consent_required" && error.places[0]?.path
-    if (!field) throw error
+    if (!field || (body as Record<string, unknown>)[field] === true) throw error
     if (!window.confirm(`${sentence(error.message)}\n\nContinue?`))
       throw new Problem(error.status, error.code, "Cancelled. Nothing was changed.")
-    return send({ ...body, [field]: true })
+    return withConsent({ ...body, [field]: true }, send)
   }
 }
 

@@ -4,7 +4,7 @@ A write that has succeeded is not sent again. Loops and child executions continu
 `thaiyyal-node why ID` lists the writes that a retry would send.
 
 A write that is in doubt keeps its idempotency key. Unless it is repeatable, you must confirm that it is sent again, or
-pass --resend-unknown.
+pass --resend-unknown. A write that a fork has already made needs confirmation too, or --yes.
 
 An execution whose writes were compensated cannot be retried. The error gives the command that starts it again.
 

@@ -38,6 +38,7 @@ def test_a_retry_resends_an_in_doubt_write_only_with_consent(shop):
 def test_a_refused_write_is_retried_and_forked_without_consent(shop):
     id = shop.failed(shop.order("declined", 402))
     assert status(shop, shop.client.fork(id, "price").id) == "completed"
+    id = shop.failed(shop.order("declined_too", 402))
     assert status(shop, shop.client.retry(id).id) == "completed"
 
 

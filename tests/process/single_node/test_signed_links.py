@@ -176,7 +176,8 @@ def test_a_repeated_request_counts_once(process: NodeProcess, client: SyncClient
     for body, headers in ((b'{"n": 1}', {}), (b'{"n": 1}', {}), (b'{"n": 2}', {"Idempotency-Key": "a"})):
         assert send(process, waiting.address, body, **JSON, **headers).status == 200
     assert received_payload(client, waiting) == {"n": 2}
-    assert send(process, waiting.address, b'{"n": 3}', **JSON, **{"Idempotency-Key": "a"}).status == 200
+    for body, status in ((b'{"n": 2}', 200), (b'{"n": 3}', 422)):
+        assert send(process, waiting.address, body, **JSON, **{"Idempotency-Key": "a"}).status == status
     late = send(process, waiting.address, b'{"n": 3}', **JSON)
     assert (late.status, late.code) == (410, "gone")
 

@@ -253,10 +253,8 @@ def _decision_from_form(value: Value) -> Value:
 async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: LinkClaims) -> ThaiyyalError:
     """Convert the rejection of a signal to an error that is safe to show without a login."""
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
-    if code == "conflict" and isinstance(error, RequestInvalid):
-        return invalid_value(
-            "Idempotency-Key", "was used for a request with other content; use a different key"
-        )
+    if _is_reused_key(error):
+        return error
     if code == "decision_invalid":
         return ApiError(code, f"this link expects an approval decision: {DECISION_FORMAT_HINT}")
     if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):
@@ -269,6 +267,10 @@ async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: Li
             what_to_do="Log in to respond.",
         )
     return _gone() if takes == "nothing" else _try_later()
+
+
+def _is_reused_key(error: ThaiyyalError) -> bool:
+    return isinstance(error, RequestInvalid) and error.detail_code == Conflict.code
 
 
 def _gone() -> ApiError:
@@ -292,7 +294,7 @@ def _error_reply(call: Call, error: ThaiyyalError) -> Reply:
         error = Overloaded(
             "too many requests to this link", limit=error.limit, retry_after_s=error.retry_after_s
         )
-    elif not isinstance(error, ApiError):
+    elif not isinstance(error, ApiError) and not _is_reused_key(error):
         error = _try_later()
     if not pages.is_for_browser(call):
         raise error

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.api.shared.writes.repeated import check_rerun
-from node.api.shared.writes.resent import InDoubtCheck
+from node.api.shared.writes.repeated import RetryCheck, check_rerun
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.executions import SENDER_KEY_SUFFIX, Program
@@ -265,7 +264,7 @@ class RetryDelivery(Mutation[None], frozen=True, tag=495):
         # A conflict means that it is already being retried, or that a retry would repeat a write.
         with suppress(Conflict, ConsentRequired):
             await leader.operations.execute(
-                self.execution_id, RetryOperation("", "the delivery was repeated"), check=InDoubtCheck(leader)
+                self.execution_id, RetryOperation("", "the delivery was repeated"), check=RetryCheck(leader)
             )
 
 
