@@ -9,6 +9,7 @@ because it bypasses the list of approvers. The others give operators no new powe
 
 A mark is a msgpack string header that is one size wider than necessary. Every decoder reads it as an ordinary string,
 so steps need no key, and neither does the cluster. A string of 64 KiB or more has no wider header, and is not marked.
+Release 0.23.0 gave the widest header to all strings of a redacted result, which its short strings reveal.
 
 `apply` uses these rules too, so changing them needs a new cluster feature level.
 """
@@ -44,6 +45,7 @@ _OPAQUE_CHARS_MIN: Final = 20
 """The length from which a value with an ambiguous name, such as `token` or `key`, counts as a credential."""
 
 _MARK_16, _MARK_32 = b"\xda\0", b"\xdb\0\0"
+_WIDE_SHORT_STRING: Final = b"\xdb\0\0\0"
 _PRINTABLE: Final = rb"[\t-\r -~\x80-\xff]{6}"
 _MARKS: Final = (
     re.compile(rb"\xda\0[\6-\xff]" + _PRINTABLE),
@@ -90,6 +92,8 @@ _PLAIN_TOKENS: Final = frozenset(
     }
 )
 _PLACEHOLDER: Final = re.compile(r"true|false|(?:\w+ )?(?:\*{3}|\[[a-z][\w., -]*\]|\{\{[^}]*\}\})")
+_NEXT_COOKIE: Final = re.compile(r", ?(?=[^\s;,=]+=)")
+_COOKIE_VALUE: Final = re.compile(r"(?:^|; ?)(?!(?i:domain|path)=)[^\s;=]+=([\w.~+/=%-]{20,})(?=;|\Z)")
 _SCHEME: Final = re.compile(r"(?:bearer|basic|token) +(\S+)", re.IGNORECASE)
 
 
@@ -242,14 +246,17 @@ def _is_placeholder(text: str) -> bool:
 def _marked_strings(value: bytes) -> list[str]:
     if not any(pattern.search(value) for pattern in _MARKS):
         return []
+    found, all_are_wide = [], False
     try:
-        return [
-            text_of_element(value[at:end]) or ""
-            for at, end in elements(value)
-            if value[at] >= 0xDA and any(pattern.match(value, at, end) for pattern in _MARKS)
-        ]
+        for at, end in elements(value):
+            if not (0xA0 <= value[at] < 0xC0 or 0xD9 <= value[at] <= 0xDB):
+                continue
+            all_are_wide = value[at] == 0xDB and (all_are_wide or value.startswith(_WIDE_SHORT_STRING, at))
+            if not all_are_wide and value[at] >= 0xDA and any(each.match(value, at, end) for each in _MARKS):
+                found.append(text_of_element(value[at:end]) or "")
     except ReferenceInvalid:
         return []
+    return found
 
 
 def _token_fields(value: bytes) -> Iterator[str]:
@@ -289,6 +296,14 @@ def _request_fields(value: bytes) -> Iterator[str]:
                     for text in given if isinstance(given, list) else [given]:
                         if isinstance(text, str) and (chars_min == 1 or _is_opaque(text, chars_min)):
                             yield text
+                            yield from _cookie_parts(text) if name.lower().endswith("cookie") else ()
+
+
+def _cookie_parts(header: str) -> Iterator[str]:
+    """Yield each line of a joined `Set-Cookie` header, and each cookie value that is long enough to be a session."""
+    for line in _NEXT_COOKIE.split(header):
+        yield line
+        yield from _COOKIE_VALUE.findall(line)
 
 
 def _chars_min(name: str) -> int:

@@ -88,6 +88,24 @@ def test_a_marked_copy_decodes_unchanged_and_is_masked_without_its_source(paddin
     assert (codec.decode(marked), codec.decode(mask_credentials(marked))) == (copy, [MASK, "other"])
 
 
+def test_each_cookie_of_a_response_is_masked_with_the_copies_of_its_value() -> None:
+    site = "accounts.shop.example.com"
+    cookies = [f"sid={SECRET}; Expires=Wed, 21 Oct 2037 07:28:00 GMT; Domain={site}", "csrf=a1b2; Path=/"]
+    response = {"headers": {"set-cookie": ", ".join(cookies)}, "cookies": cookies, "body": [SECRET, site]}
+    assert masked(response) == {
+        "headers": {"set-cookie": MASK},
+        "cookies": [MASK, MASK],
+        "body": [MASK, site],
+    }
+
+
+def test_a_result_that_the_previous_release_redacted_has_no_marks() -> None:
+    wide = [b"\xdb" + len(text).to_bytes(4, "big") + text for text in (b"notes", b"a" * 300, b"b" * 300)]
+    old = b"\x81" + wide[0] + b"\x92" + wide[1] + wide[2]
+    new = Credentials([codec.encode({"access_token": SECRET})]).marked(codec.encode({"copy": SECRET * 20}))
+    assert codec.decode(mask_credentials(b"\x92" + old + new)) == [codec.decode(old), {"copy": MASK}]
+
+
 def test_a_truncated_credential_is_masked_in_a_message() -> None:
     found = Credentials([codec.encode({"access_token": SECRET})])
     assert found.masked_text(f"got {SECRET[:15]}… and 0123") == f"got {MASK}… and 0123"

@@ -66,6 +66,8 @@ class RecordingJob(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
     """The hint shown when the job exceeds a limit. It replaces the default hint to request a smaller part
     of a value.
     """
+    needs_credentials: ClassVar[bool] = False
+    """Whether `decrypt` returns credentials to any caller. The job's result must then contain no decrypted value."""
     id: str
 
     def execute(self, reader: RecordingReader) -> A:

@@ -62,6 +62,7 @@ from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.pins import select_packages
 from node.language.packages.steps import step_type_of, step_types_of
 from node.language.policies.node_labels import placeholder_step_type
+from node.values.credentials import Credentials
 from thaiyyal.host.limits import confine
 
 memory_bytes_max: Final = 1024**3
@@ -101,7 +102,8 @@ def _run_job(
     try:
         if isinstance(job, SampleJob):
             return _derive_sample_run(job)
-        context = _build_context(job, request_values)
+        recorded: list[bytes | None] = []
+        context = _build_context(job, request_values, recorded)
         if job.step is not None and job.step not in context.workflow.steps:
             matches = difflib.get_close_matches(job.step, context.workflow.steps, n=1)
             hint = f"did you mean {matches[0]!r}?" if matches else "specify a step by its `id`"
@@ -114,7 +116,7 @@ def _run_job(
         id = context.workflow.field(context.workflow.tree, "workflow_id")
         return EncodedTestRun(
             definition,
-            codec.encode(test_run.inputs),
+            Credentials(recorded).marked(codec.encode(test_run.inputs)),  # Decoding has removed the marks.
             test_run.source_paths,
             test_run.rerun_of,
             editor_classification(context.workflow),
@@ -146,8 +148,12 @@ def _derive_sample_run(job: SampleJob) -> EncodedTestRun:
 
 
 def _build_context(
-    job: EditorJob, request_values: Callable[[ValuesRequest], SourceExecutionValues]
+    job: EditorJob,
+    request_values: Callable[[ValuesRequest], SourceExecutionValues],
+    recorded: list[bytes | None],
 ) -> ResolutionContext:
+    """Return the context of a job. Each encoded value that it fetches later is added to `recorded`."""
+
     def fetch(request: RecordedValuesRequest) -> RecordedValues:
         steps = tuple(request.steps)
         results: dict[str, Any] = {}
@@ -160,6 +166,7 @@ def _build_context(
                     request.workflow,
                 )
             )
+            recorded.extend([found.inputs, *found.results.values()])
             results |= {name: codec.decode(value) for name, value in found.results.items()}
         inputs = codec.decode(found.inputs) if found.inputs is not None else None
         return RecordedValues(

@@ -197,6 +197,29 @@ def test_the_credentials_of_a_webhook_request_reach_only_the_steps(node: Embedde
         assert refused.value.status == 422
 
 
+def test_a_test_run_reveals_no_copy_of_a_token_in_recorded_values(node: EmbeddedNode) -> None:
+    steps = [task("login"), calc("header", "'Bearer ' + node.login.access_token"), task("echo")]
+    with node.client() as admin:
+        source = admin.run(flow(steps, **PACKAGE)).id
+    body = {"workflow": flow(steps, **PACKAGE), "step": "echo", "execution": source, "wait_s": 60}
+    run = node.request("POST", "/v1/trials", body)
+    assert run["node_results"]["echo"] == [f"Bearer {TOKEN}", 28]
+    assert TOKEN not in everything_about(node, run["id"], "viewer")
+
+
+def test_a_fork_by_an_operator_is_planned_with_the_actual_credentials(node: EmbeddedNode) -> None:
+    def inputs(token: str) -> dict[str, Any]:
+        return {"login": {"access_token": token, "padding": "x" * 40_000}}
+
+    steps = [step("first", "echo", text="{{ inputs.login.access_token }}"), calc("second", "2")]
+    with node.client() as admin:
+        admin.register_workflow(flow(steps, **PACKAGE), workflow_id="forked")
+        id = admin.run(workflow_id="forked", inputs=inputs(TOKEN)).id
+    with client_of(node, "operator") as operator:
+        preview = operator.fork(id, "second", inputs=inputs(TOKEN[::-1]), dry_run=True)
+    assert [each.stale for each in preview.kept] == [("inputs.login",)]
+
+
 def test_an_access_rule_lets_a_program_read_credentials(node: EmbeddedNode) -> None:
     rule = '@id("tokens") permit (principal, action == Action::"data:read", resource == Class::"credential");'
     assert node.cli("access", "rules", "set", "-", stdin=rule).returncode == 0

@@ -62,6 +62,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
     Raises `NoSuchEvent`, `NotRecorded` or `Conflict`.
     """
 
+    needs_credentials = True  # Two masks would compare as equal.
     payload: bytes  # the definition of the fork, and its encoded plan
     control: bytes
     context: bytes | None  # its inputs, bound
@@ -189,6 +190,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
 class ForecastForkJob(RecordingJob[ForkPreview], frozen=True, tag="ForecastRecord"):
     """Forecasts a fork from a step, which needs no recording. `record` is built by `build_fork`."""
 
+    needs_credentials = True
     record: bytes
     results: list[str]
 

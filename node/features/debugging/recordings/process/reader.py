@@ -18,6 +18,7 @@ from node.cluster.classified_data import ReleasedKeys
 from node.coordinator.interface.recordings import RecordingPart
 from node.errors import NotFound, Unavailable
 from node.failure import SerializedError, deserialize_error
+from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.plans import compile_for_inspection
 from node.features.debugging.recordings.process import messages as m
 from node.features.debugging.recordings.process.timeline_cache import (
@@ -64,10 +65,12 @@ PlanCache = dict[tuple[bytes, tuple[str, ...]], Plan]
 class ClusterRecordingReader:
     """Reads recordings for one job. Keys and decrypted values are discarded with it."""
 
-    def __init__(self, timelines: TimelineCache, plans: PlanCache, *, id: str, until: int | None) -> None:
+    def __init__(
+        self, timelines: TimelineCache, plans: PlanCache, job: RecordingJob[Any], *, until: int | None
+    ) -> None:
         self.masked: set[str] = set()
         self._timelines, self._plans = timelines, plans
-        self._id, self._until = id, until
+        self._id, self._until, self._needs_credentials = job.id, until, job.needs_credentials
         self._used: dict[str, CachedTimeline] = {}
         self._compiled: dict[bytes, Plan] = {}
         self._parts: dict[bytes, dict[str, bytes]] = {}
@@ -143,7 +146,9 @@ class ClusterRecordingReader:
                     encoded = self._unlocked(key_scopes_in(encoded)).decrypt(encoded, self._mask)
             except DecryptionFailed as error:
                 raise Unavailable(f"a value cannot be read: {error}") from None
-        found = Credentials([encoded], links=True) if may_have_credentials(encoded) else None
+        if self._needs_credentials or not may_have_credentials(encoded):
+            return encoded
+        found = Credentials([encoded], links=True)
         if found and (self._masks_all or not self._shows_credentials):
             self.masked.add(CREDENTIAL_MASK)
             return found.masked(encoded)

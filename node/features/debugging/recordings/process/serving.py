@@ -46,7 +46,7 @@ _JOBS_PER_COLLECTION: Final = 1024  # a full collection takes time proportional 
 def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) -> JobFinished:
     kind = getattr(import_module(request.module), request.kind)
     job: RecordingJob[Any] = msgspec.msgpack.decode(request.job, type=kind)
-    reader = ClusterRecordingReader(timelines, plans, id=job.id, until=request.until)
+    reader = ClusterRecordingReader(timelines, plans, job, until=request.until)
     fault = ""
     try:
         answer = msgspec.msgpack.encode(job.execute(reader))
