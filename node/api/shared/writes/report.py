@@ -52,6 +52,8 @@ WRITES_MAX: Final = 100
 _NAMES_MAX: Final = 8
 CHILDREN_MAX: Final = 100
 """The number of child executions that one report reads."""
+REPEATABLE_S: Final = 23 * 3600
+"""How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""
 
 StepAtPath = tuple[str, tuple[int, ...]]  # (step ID, loop path)
 
@@ -74,6 +76,16 @@ class _Child(NamedTuple):
     root_step: StepAtPath  # the step of the reported execution that leads to this child
 
 
+def is_still_repeatable(
+    x: Execution, program: Program, segment: int, path: tuple[int, ...], now: float
+) -> bool:
+    """Return whether an in-doubt write is repeatable, and so recent that its service still has the idempotency key."""
+    place = place_key(program.last_steps[segment], path)
+    write = x.retry_state.in_doubt.get(place) if x.retry_state is not None else None
+    since = (write.since if write is not None else 0.0) or x.created_at  # Older records have no time.
+    return program.segments[segment].repeatable and now - since < REPEATABLE_S
+
+
 async def report_writes(
     coordinator: Coordinator,
     x: Execution,
@@ -87,7 +99,8 @@ async def report_writes(
         coordinator.state, x, program, is_retried=x.status == "failed", dead_letter=dead_letter, only=only
     )
     writes, children = root.writes(), deque(root.children())
-    steps_in_doubt, resent = root.steps_in_doubt(), root.resent()
+    now = coordinator.clock.wall()
+    steps_in_doubt, resent = root.steps_in_doubt(), root.resent(now)
     for _ in range(CHILDREN_MAX):
         if not children:
             break
@@ -108,7 +121,7 @@ async def report_writes(
         writes += found.writes()
         children += found.children(root_step)
         if is_retried:
-            resent += found.resent()
+            resent += found.resent(now)
         elif is_continued and child.ending and not child.status and found.may_end_in_doubt():
             resent.append(_unread_child(parent_id, link))  # It would be continued as soon as it has ended.
         if found.steps_in_doubt():
@@ -204,11 +217,19 @@ class _ExecutionWrites:
         """Return the in-doubt writes and then the unsent ones, up to `WRITES_MAX` + 1 in total."""
         return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
 
-    def resent(self) -> list[WriteView]:
+    def resent(self, now: float) -> list[WriteView]:
         """Return the in-doubt writes that would be sent again and are not repeatable, up to `WRITES_MAX`."""
         program = self._program
-        repeatable = {program.last_steps[each.index] for each in program.segments if each.repeatable}
-        found = (write for write in self._in_doubt() if write.retry_key and write.step not in repeatable)
+        segments = {program.last_steps[each.index]: each.index for each in program.segments}
+        found = (
+            write
+            for write in self._in_doubt()
+            if write.retry_key
+            and not (
+                write.step in segments
+                and is_still_repeatable(self._x, program, segments[write.step], write.path, now)
+            )
+        )
         return list(islice(found, WRITES_MAX))
 
     def may_end_in_doubt(self) -> bool:

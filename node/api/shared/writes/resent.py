@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.api.shared.writes.report import report_writes
+from node.api.shared.writes.report import is_still_repeatable, report_writes
 from node.coordinator.interface.executions import DeadLetter, Program, RetryState, letter_id, place_key
 from node.coordinator.interface.rules import (
     AnyEntry,
@@ -74,7 +74,7 @@ async def _resent_by(coordinator: Coordinator, dead_letter: DeadLetter) -> list[
     if program.writes[segment]:
         scope = scope_at(x, program, segment, path)
         assert scope is not None, "letters and waiting steps are one to one"
-        if program.segments[segment].repeatable or not leaves_doubt(
+        if is_still_repeatable(x, program, segment, path, coordinator.clock.wall()) or not leaves_doubt(
             state.level, program, scope.attempts[segment], dead_letter.error
         ):
             return []
@@ -109,7 +109,7 @@ def _refusal(names: Sequence[str], writes: Sequence[WriteView]) -> ConsentRequir
         "supply a result with `thaiyyal-node executions skip` instead"
     )
     return ConsentRequired(
-        f"{subject} in doubt, and would be sent again with the same idempotency key. A service that ignores the key "
-        f"may apply a write twice, so check the service first. {instead}",
+        f"{subject} in doubt, and would be sent again with the same idempotency key. A service that ignores the key, "
+        f"or has forgotten it, may apply a write twice, so check the service first. {instead}",
         field="resend_unknown",
     )

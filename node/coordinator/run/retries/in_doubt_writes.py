@@ -166,7 +166,9 @@ def note_error(
         return
     step = program.last_steps[attempt.segment]
     if error is None or leaves_doubt(t.state.level, program, attempt, error):
-        write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt))
+        earlier = in_doubt_write(x, program, scope, attempt.segment)
+        since = earlier.since if earlier is not None else t.now if t.state.level >= LEVEL_0_24 else 0.0
+        write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt), since)
         retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
         attempt.is_unsure = True
         if x.saga is not None:

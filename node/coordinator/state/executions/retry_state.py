@@ -9,12 +9,13 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False):
+class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
     """A write that may have taken effect, and has neither succeeded nor been resolved by a person."""
 
     step: str
     path: tuple[int, ...]
     key_suffix: str  # the part of its idempotency key that follows the step ID and the loop path
+    since: float = 0.0  # when its key was first sent without a known outcome; from feature level 21
 
 
 class RetainedKey(Struct, array_like=True, frozen=True, gc=False):

@@ -11,10 +11,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from node.api.shared.writes.resent import InDoubtCheck
 from node.coordinator.compiler import language_compiler
+from node.coordinator.interface.executions import Program
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import failures
-from node.errors import Conflict
+from node.errors import Conflict, ConsentRequired
+from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Task
 from node.worker.messages import AttemptLoss
@@ -151,6 +154,21 @@ async def test_only_an_in_doubt_repeatable_write_runs_again_and_with_the_same_ke
         view = await started(rig, workflow)
         keys = [task.idempotency_key for task in rig.workers.seen]
         assert (view.error and view.error.code, len(keys), len(set(keys))) == (code, tries, 1)
+
+
+async def test_a_write_stops_being_repeatable_before_its_service_can_forget_the_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path, *["runner_died"] * 9, level=LEVEL_0_24) as rig:
+        add(rig.engine.state, acme())
+        x, plan = await rig.engine.executions.live_or_ended((await started(rig, WRITE)).id)
+        x.created_at -= 30 * 86_400  # Only the age of the write counts.
+        check, now = InDoubtCheck(rig.engine), rig.engine.clock.wall()
+        await check.retry(x, Program(plan), lambda _: True)
+        with monkeypatch.context() as patch:
+            patch.setattr(type(rig.engine.clock), "wall", lambda _: now + 86_400)
+            with pytest.raises(ConsentRequired):
+                await check.retry(x, Program(plan), lambda _: True)
 
 
 async def test_repetitions_use_up_no_attempt_of_the_policy(tmp_path: Path) -> None:
