@@ -24,6 +24,8 @@ _CUT_TEXT_CHARS_MIN: Final = 40
 
 This applies to the fields of secrets, which are often ordinary words: `local` must not match the host `localhost`.
 """
+DISTINCT_CHARS_MIN: Final = 16
+"""The length from which a match is assumed to be the secret. A shorter one may be ordinary data, such as `postgres`."""
 _ENCODED_TOKENS_MAX: Final = 32
 """The number of an attempt's most recent tokens whose encoded forms are redacted too."""
 _SIGNATURE_CHARS_MIN: Final = 80
@@ -71,7 +73,10 @@ class Redactor:
     ) -> None:
         self._tokens = tokens
         self._names: dict[str, str] = {}
+        self._short: dict[str, str] = {}
         for name, value in secrets if isinstance(secrets, tuple) else secrets.items():
+            if 0 < len(value) < DISTINCT_CHARS_MIN:
+                self._short.setdefault(value, name)
             for form in filter(None, iter_encoded_forms(value)):
                 self._names.setdefault(form, name)
         self._in_texts = {form: f"[secret {name}]" for form, name in self._names.items()}
@@ -85,10 +90,16 @@ class Redactor:
         """Return False if the bytes certainly contain none of the secrets. This is a fast precheck."""
         return any(map(encoded.__contains__, self._prefixes))
 
-    def text(self, text: str) -> str:
-        """Replace each secret with `[secret NAME]`, including one that is truncated at the end of the text."""
+    def text(self, text: str, ambiguous: list[str] | None = None) -> str:
+        """Replace each secret with `[secret NAME]`, including one that is truncated at the end of the text.
+
+        Pass `ambiguous` for data that other steps use. It receives the names of the secrets whose match may be ordinary
+        data. Such data may also end like the start of a secret, so a truncated one counts only if much of it is there.
+        """
         if self._tokens is not None:
             text = self._tokens.redact(text)
+        if ambiguous is not None:
+            ambiguous += (name for value, name in self._short.items() if value in text)
         text = _replace_all(text, self._in_texts)
         for form, name in self._names.items():
             if "." in name and len(text) < _CUT_TEXT_CHARS_MIN:
@@ -96,13 +107,17 @@ class Redactor:
             prefix = form[:_CUT_CHARS_MIN]
             at = text.find(prefix, max(len(text) - len(form), 0))
             while at >= 0:
-                if form.startswith(text[at:]):
+                matched = len(text) - at
+                counts = ambiguous is None or matched > min(len(form) // 2, 2 * DISTINCT_CHARS_MIN)
+                if counts and form.startswith(text[at:]):
+                    if ambiguous is not None and matched < DISTINCT_CHARS_MIN:
+                        ambiguous.append(name)
                     return f"{text[:at]}[secret {name}]"
                 at = text.find(prefix, at + 1)
         return text
 
-    def value(self, encoded: bytes) -> bytes:
-        """Redact the strings, object keys and files in an encoded value."""
+    def value(self, encoded: bytes, ambiguous: list[str] | None = None) -> bytes:
+        """Redact the strings, object keys and files in an encoded value. See `text` for `ambiguous`."""
         if self._tokens is None and not self.may_be_in(encoded):
             return encoded
         parts: list[bytes] = []
@@ -110,21 +125,25 @@ class Redactor:
         for at, end in elements(encoded):
             text = text_of_element(encoded[at:end])
             if text is not None:
-                parts += (encoded[last:at], text_element(self.text(text)))
+                parts += (encoded[last:at], text_element(self.text(text, ambiguous)))
                 last = end
             elif codec.extension_type_of(encoded[at : at + 6]) == codec.BYTES:
-                parts += (encoded[last:at], self._file(encoded[at:end]))
+                parts += (encoded[last:at], self._file(encoded[at:end], ambiguous))
                 last = end
         parts.append(encoded[last:])
         return b"".join(parts)
 
-    def _file(self, encoded: bytes) -> bytes:
+    def _file(self, encoded: bytes, ambiguous: list[str] | None) -> bytes:
         file = codec.decode(encoded)
         data = file.data
         if self._tokens is not None:
             data = self._tokens.redact(data.decode("latin-1")).encode("latin-1")
+        if ambiguous is not None:
+            ambiguous += (
+                name for value, name in self._short.items() if value.encode("utf-8", "surrogatepass") in data
+            )
         data = _replace_all(data, self._forms)
-        labels = [label and self.text(label) for label in (file.type, file.name)]
+        labels = [label and self.text(label, ambiguous) for label in (file.type, file.name)]
         return codec.encode(Bytes(data, *labels))
 
     def fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,6 +152,15 @@ class Redactor:
             self.text(name): value if isinstance(value, bool | int | float | None) else self.text(str(value))
             for name, value in fields.items()
         }
+
+
+def ambiguous_match_text(name: str, what: str) -> str:
+    """Return the error for data that cannot be redacted without the risk of changing it."""
+    return (
+        f"{what} contains the text of the secret {name}, which is short enough to be ordinary data, so redacting it "
+        f"could corrupt that data. Change the secret to at least {DISTINCT_CHARS_MIN} random characters, or move a "
+        "value that is not confidential, such as a user name, out of the secret"
+    )
 
 
 def _replace_all(text: AnyStr, placeholders: Mapping[AnyStr, AnyStr]) -> AnyStr:

@@ -26,7 +26,12 @@ from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
 from node.values.references import REFERENCE_MARKER
 from node.values.signed_links import LinkSigner
-from node.worker.data_protection.redaction import Redactor, TokenRedactor, iter_secret_parts
+from node.worker.data_protection.redaction import (
+    Redactor,
+    TokenRedactor,
+    ambiguous_match_text,
+    iter_secret_parts,
+)
 from node.worker.data_protection.result_encryption import encrypt_error, encrypt_result
 from node.worker.data_protection.task_transform import TaskTransform
 
@@ -133,11 +138,21 @@ class TaskAccess:
             self._credentials, self._level = Credentials(values), task.level
 
     def protect_result(
-        self, result: SegmentResult, policy: StepPolicy | None, restart: int | None = None
+        self,
+        result: SegmentResult,
+        policy: StepPolicy | None,
+        restart: int | None = None,
+        fail: Callable[[str], SegmentResult | None] | None = None,
     ) -> SegmentResult:
-        """Redact and encrypt a result before it leaves the runner. `restart` is the task's `restart` step."""
+        """Redact and encrypt a result before it leaves the runner. `restart` is the task's `restart` step.
+
+        If redaction may have changed ordinary data, `fail` gets the reason, and can return a result to use instead.
+        """
         if self._redactor is not None:
-            result = _redacted(result, self._redactor)
+            ambiguous: list[str] = []
+            result = _redacted(result, self._redactor, ambiguous if result.error is None else None)
+            if ambiguous and fail is not None:
+                result = fail(ambiguous_match_text(ambiguous[0], "the result")) or result
         if self._credentials:
             result = _with_values(result, self._credentials.marked)
             # A suspended function keeps its variables, but its next task has only the new events.
@@ -267,7 +282,7 @@ def _values_of(task: Task) -> tuple[bytes | None, ...]:
 # ---- Redaction ---------------------------------------------------------------------------------------------
 
 
-def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
+def _redacted(result: SegmentResult, redactor: Redactor, ambiguous: list[str] | None) -> SegmentResult:
     """Redact every part of a result, including its wait and spawn requests.
 
     A pure step can request a secret too, and a later step of the same task may loop or wait.
@@ -279,7 +294,8 @@ def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
     if spawn is not None:
         spawn = replace(spawn, keys=masked_item_keys(spawn.keys, lambda _, key: redactor.text(key)))
     error = None if result.error is None else _redacted_error(result.error, redactor)
-    return _with_values(replace(result, error=error, wait=wait, spawn=spawn), redactor.value)
+    result = replace(result, error=error, wait=wait, spawn=spawn)
+    return _with_values(result, lambda value: redactor.value(value, ambiguous))
 
 
 def _with_values(result: SegmentResult, change: Callable[[bytes], bytes]) -> SegmentResult:

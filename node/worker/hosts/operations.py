@@ -12,6 +12,7 @@ import msgspec
 from node.language import codec
 from node.language.errors import StepFailed
 from node.worker.broker.access_broker import AccessSession
+from node.worker.data_protection.redaction import ambiguous_match_text
 from node.worker.hosts.host import HostLease, PackageHost
 from node.worker.hosts.interfaces import (
     AcknowledgementNotSent,
@@ -191,7 +192,10 @@ class HostTriggerReader(HostOperation):
             self.output_filter.check_storable("a position", position or "", self._fields)
             if id and redactor.text(id) != id:
                 id = sha256(id.encode()).hexdigest()
-            value = codec.decode(redactor.value(codec.encode(value)))
+            ambiguous: list[str] = []
+            value = codec.decode(redactor.value(codec.encode(value), ambiguous))
+            if ambiguous:
+                problem = problem or ambiguous_match_text(ambiguous[0], "it")
         problem = problem and self.output_filter.text(problem)
         return TriggerItem(
             is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem

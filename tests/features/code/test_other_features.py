@@ -306,7 +306,7 @@ def bank(node, tmp_path_factory):
         client.packages.add(sorted(wheels_of("sqlite", folder).iterdir()))
         deploy(client, BANK.replace("DATA_DIR", repr(str(node.data_dir))), module="bank")
         client.set_secret("key", "open-sesame")
-        client.connections.set("bank", {"token": "bank-token"}, type="bank")
+        client.connections.set("bank", {"token": "a-long-bank-token"}, type="bank")
         client.connections.set("db", {"path": str(folder / "a.db"), "mode": "create"}, type="sqlite")
         client.connections.allow("db", str(folder))
         yield client
@@ -314,7 +314,7 @@ def bank(node, tmp_path_factory):
 
 def test_a_function_calls_steps_with_connections_and_never_receives_their_secrets(bank):
     ended = bank.run(workflow_id="connected", inputs={"value": "x"})
-    assert ended.final_output == [[{"a": "x"}], [len("bank-token"), "[secret bank.token]"]]
+    assert ended.final_output == [[{"a": "x"}], [len("a-long-bank-token"), "[secret bank.token]"]]
 
 
 def test_only_a_constant_argument_can_name_a_secret(bank):

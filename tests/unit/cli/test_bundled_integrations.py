@@ -271,6 +271,17 @@ async def test_secrets_come_from_the_environment_and_are_redacted(
     assert (await run(command, path))["final_output"] == "got [secret TOKEN]"
 
 
+async def test_a_later_step_does_not_get_data_in_which_a_short_secret_was_redacted(
+    command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project(steps=STEPS)
+    monkeypatch.setenv("THAIYYAL_SECRET_TOKEN", "postgres")
+    error = (await run(command, workflow(step("shop.leak"), step("shop.crash"))))["error"]
+    assert error["code"] == "result_invalid"
+    assert "TOKEN" in error["message"]
+    assert "postgres" not in error["message"]
+
+
 async def test_a_project_allows_http_with_secrets_and_connections(
     command: Command, monkeypatch: pytest.MonkeyPatch, echo_url: str
 ) -> None:

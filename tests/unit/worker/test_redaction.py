@@ -144,3 +144,19 @@ def test_a_secret_does_not_remain_in_the_regex_cache():
     kept = [each for each in gc.get_objects() if type(each) is re.Pattern]
     assert kept
     assert not [each for each in kept if "forgottenwithitstask" in str(each.pattern)]
+
+
+@pytest.mark.parametrize(
+    ("secret", "value", "names"),
+    [
+        ("postgres", {"engine": "postgres 16"}, ["DB"]),
+        ("postgres", Bytes(b"id,postgres"), ["DB"]),
+        ("orders", "the last order", ["DB"]),
+        ("https://hooks.example/T0123/B4567/abcdefgh", "https", []),
+        ("postgres", "sha1:9a0c706f7", []),  # It ends like the start of the secret's hexadecimal form.
+    ],
+)
+def test_data_is_either_unchanged_or_reported(secret: str, value: object, names: list[str]) -> None:
+    ambiguous: list[str] = []
+    found = codec.decode(Redactor({"DB": secret}).value(codec.encode(value), ambiguous))
+    assert (ambiguous, found == value) == (names, not names)

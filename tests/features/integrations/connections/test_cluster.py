@@ -269,12 +269,12 @@ def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_sec
     assert "Bearer [secret api.token]" in run(voter, "fetch")["error"]["message"]
     assert eventually(lambda: client.connections.get("api").last_error, what="its error")["field"] == "token"
     for number in range(5):
-        client.connections.set("api", {"token": f"{{{{ token }}}} {number}"})
+        client.connections.set("api", {"token": f"{{{{ token }}}} number {number}"})
         assert run(voter, "fetch")["final_output"] == {
             "login": "Bearer [secret api.token]",
             "path": "/v1/orders/7",
         }
-        assert echo.logins[-1] == f"Bearer {{{{ token }}}} {number}"
+        assert echo.logins[-1] == f"Bearer {{{{ token }}}} number {number}"
     client.connections.set("api", {"token": None, "user": "me", "password": "a:b%41"})
     assert run(voter, "fetch")["final_output"]["login"] == "Basic [secret api.login]"
     assert echo.logins[-1] == "Basic bWU6YTpiJTQx"
