@@ -27,6 +27,7 @@ cancel_timeout_s: Final = 2.0
 _BEHIND_IN: Final = re.compile(r"\bin\s*\Z", re.IGNORECASE)
 # A Galera node that has left its cluster rejects every statement with error 1047.
 _ENDED: Final = (0, 1047, 1053, 1153, 1927, 4031, *range(2000, 2100))
+_WRONG_CONVERSION: Final = 1292
 _CODES: Final = {
     "conflict": (1020, 1213),
     "constraint_violated": (1048, 1062, 1364, 1451, 1452, 3819, 4025),
@@ -146,11 +147,25 @@ class Session:
                 _take(cursor, call)
                 while cursor.nextset():
                     _take(cursor, call)
+                if self._connection._result.warning_count:
+                    self._check_conversions(call)
                 call.answer.calls += 1
         finally:  # Prevent PyMySQL from reading the rest of an abandoned result, which can be huge.
             cursor.connection = None
             if self._connection._result is not None:
                 self._connection._result.unbuffered_active = False
+
+    def _check_conversions(self, call: Call) -> None:
+        """Fail a statement in which the server has converted a value wrongly, such as any text to the number 0."""
+        words = call.statement.words
+        if words[0] == "show" or "ignore" in words[1:3]:
+            return
+        if any(code == _WRONG_CONVERSION for _, code, _ in self._connection.show_warnings()):
+            raise pymysql.DataError(  # The server's message is omitted, because it quotes another row's value.
+                _WRONG_CONVERSION,
+                "a value does not fit the type that it is compared with or converted to, so the result may be wrong: "
+                "compare a text column with a string, a numeric column with a number, and a date with a valid date",
+            )
 
     def _filled(self, call: Call) -> str:
         before = iter(call.statement.texts)

@@ -286,3 +286,18 @@ async def test_nothing_is_cut_on_a_lenient_server(db, connect):
 async def test_pages_that_would_lose_or_repeat_rows_are_refused(db, kind, values, said):
     await db.command(f"create or replace table odd (v {kind})", f"insert into odd values {values}")
     assert (await failure(db.query("select * from odd", order_by=["v"], limit=1))).message == said
+
+
+async def test_a_number_does_not_match_the_text_of_other_rows(db):
+    await db.execute("insert into items (name, n) values ('ann', 1), ('bob', 2)")
+    for attempt in (
+        db.query("select name from items where name = %(name)s", {"name": 0}),
+        db.query("select name from items where name = %(name)s limit 1", {"name": False}),
+        db.query("select name from items where n = %(n)s", {"n": "1x"}),
+        db.execute("delete from items where name = %(name)s", {"name": 0}),
+        db.execute("update items set n = 9 where name = %(name)s", {"name": 0}),
+    ):
+        assert (await failure(attempt)).code == "value_refused"
+    await db.execute("insert ignore into items (name) values ('ann')")
+    found = await db.query("select name, 1 / 0 as none from items where n = %(n)s", {"n": "2"})
+    assert found["rows"] == [{"name": "bob", "none": None}]
