@@ -1,9 +1,11 @@
 """Tests thaiyyal-ssh against OpenSSH."""
 
 import asyncio
+import json
 import os
 import re
 from functools import partial
+from pathlib import Path
 
 import asyncssh
 import pytest
@@ -190,6 +192,11 @@ async def test_an_interrupted_write_preserves_the_old_file_and_the_retry_cleans_
     assert (path.read_text(), os.listdir(path.parent), path.stat().st_mode & 0o777) == ("new", ["a"], 0o660)
 
 
+def test_a_file_is_not_delivered_again_automatically():
+    steps = json.loads((Path(sftp.__file__).parents[1] / "description.json").read_text())["steps"]
+    assert not steps["ssh.write"].get("repeatable")
+
+
 async def test_without_overwrite_only_the_same_content_passes(step):
     for path in ("once", "once", "other"):
         await step(write, "a", path=path, overwrite=False)
@@ -235,6 +242,5 @@ async def test_a_retry_that_cannot_see_the_file_leaves_the_earlier_attempt_in_do
     with failing("already_exists"):
         await again(write, "b", overwrite=False)
     (server.home / "drop").chmod(0)
-    for function, fields in ((write, {"content": "a", "overwrite": False}), (delete, {})):
-        with failing("connection_failed", "Permission denied"):
-            await again(function, **fields)
+    with failing("connection_failed", "Permission denied"):
+        await again(delete)

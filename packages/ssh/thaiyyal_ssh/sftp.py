@@ -92,7 +92,7 @@ async def read(
     return {**entry, "file": file, "text": text, "next": start + wanted if has_more else None}
 
 
-@step_type("ssh.write", repeatable=True)
+@step_type("ssh.write")  # It is not repeatable, because the recipient may have taken the first file.
 async def write(
     _input: Any = None,
     *,
@@ -115,7 +115,7 @@ async def write(
         posixpath.join(posixpath.dirname(path), f"{_ASIDE}{key}-{attempt}.part")
         for attempt in range(max(1, ctx.attempt - 10), ctx.attempt + 1)
     )
-    with repeating("the write", ctx):
+    with writing("the write"):
         async with _session(connection, path) as sftp:
             for left in earlier:
                 await _discard(sftp, left)
