@@ -47,6 +47,7 @@ class Event:
             concurrently with others, and must finish when the server has the acknowledgement. If the connection
             has already ended, raise `StepFailed(code="not_acknowledged")`, so that the redelivery is recognized.
         behind: The number of messages that wait after this one, if known.
+        problem: Why the message must not start the workflow. It is then recorded as a rejected message.
     """
 
     value: Any
@@ -56,6 +57,7 @@ class Event:
     redelivered: bool = True
     ack: Callable[[], object] | None = None
     behind: int | None = None
+    problem: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

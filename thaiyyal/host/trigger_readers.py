@@ -69,11 +69,14 @@ def _encode_event(each: Event | Progress) -> tuple[bytes, int]:
         return pack_body([False, None, each.position, None, False, behind, str(each.warning)]), 0
     metadata = [each.position, each.id, bool(each.redelivered), behind]
     try:
-        body = pack_body([True, each.value, *metadata, ""])
+        body = pack_body([True, each.value, *metadata, str(each.problem)])
         values = _count_values(body) if len(body) > _SMALL_BYTES else 0
         if values <= message_values_max:
             return body, values
-        why = f"it has more than {message_values_max} values (limit: message_values_max); send it in parts"
+        why = (
+            f"it has more than {message_values_max} values (limit: message_values_max), so it is stored as JSON text; "
+            "send it in parts"
+        )
         return pack_body([True, _as_text(each.value), *metadata, why]), 0
     except StepFailed as error:  # a bad event must not block later ones
         return pack_body([True, None, *metadata, error.message]), 0

@@ -106,7 +106,7 @@ class TriggerItem(NamedTuple):
     id: str | None
     redelivered: bool
     behind: int | None
-    problem: str = ""  # Why the value could not be converted. `value` is then None or its JSON text.
+    problem: str = ""  # Why the message is rejected. `value` is None if it cannot be stored.
     # For a `Progress`, `problem` holds its warning.
 
 

@@ -66,7 +66,11 @@ async def received(
                     mail, is_sound = await reader.take(session, uid)
                     if mail is not None:
                         position = str(reader.at)
-                        yield Event(mail, position=position, behind=len(uids) - done)
+                        event = Event(mail, position=position, behind=len(uids) - done)
+                        if not is_sound and (sender or subject):
+                            why = f"its sender and subject cannot be checked, because {mail['problems'][-1]}"
+                            event = replace(event, problem=why)
+                        yield event
                     if not is_sound:
                         break
                 else:

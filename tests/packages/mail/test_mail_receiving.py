@@ -143,6 +143,16 @@ async def test_huge_or_unreadable_mails_block_no_others(server, mails, deliver, 
         await run_step(read, mail=huge["id"], connection=imap)
 
 
+async def test_an_unreadable_mail_does_not_pass_a_filter(server, mails, deliver):
+    before = set(server.maildir.rglob("*,S=*"))
+    deliver("unreadable", sender="eve@other.test")
+    (file,) = set(server.maildir.rglob("*,S=*")) - before
+    file.chmod(0)
+    deliver("sound")
+    async with mails(sender="@example.test") as found:
+        assert [bool(each.problem) for each in await found.take(2)] == [True, False]
+
+
 async def test_a_mail_stays_unseen_until_a_step_flags_it_and_can_be_moved(
     mails, deliver, person, folder, imap
 ):

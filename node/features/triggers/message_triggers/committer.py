@@ -233,7 +233,7 @@ class LedgerCommitter:
         claim = RunClaim(None, None, step=step)
         if first.problem:
             location = f" at {first.position[:100]}" if first.position else ""
-            storage_note = "not stored" if first.value is None else "stored as JSON text"
+            storage_note = "not stored" if first.value is None else "rejected"
             why = f"the message{location} is {storage_note}: {first.problem.removeprefix('the message: ')}"
             self._refused.setdefault(step.number, (why, True))
         elif step.number not in self._refused:
