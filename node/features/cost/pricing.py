@@ -44,6 +44,8 @@ CHUNK_ROWS: Final = 200
 """The number of rows or lines to process before yielding to other tasks. This takes about a millisecond."""
 _QUANTITY_SCALE: Final = 1_000_000_000
 """Quantities are multiplied by this and summed as integers, because float sums depend on their order."""
+_PARTS: Final = {"llm_tokens": ("llm_input_tokens", "llm_output_tokens")}
+"""Meters that are the total of other meters. A unit that is charged as a part is not charged again in the total."""
 _SLOT_COMPONENTS: Final = (CPU, MEMORY)
 
 
@@ -278,11 +280,18 @@ class _DayPricer:
                 if (pool := self.pools.get(kind)) is not None:
                     _claim(pool, key, occupied, row.lost.get(kind))
             for name, units in row.meters.items():
-                bill.lines.append(self._price_meter(key, name, units))
+                priced_as_parts = sum(
+                    row.meters.get(part, 0.0) for part in _PARTS.get(name, ()) if self._costs(part)
+                )
+                bill.lines.append(self._price_meter(key, name, units, max(units - priced_as_parts, 0.0)))
         bill.meters_billionths = sum([line.billionths for line in bill.lines])
         return bill
 
-    def _price_meter(self, key: UsageKey, name: str, units: float) -> BillLine:
+    def _costs(self, meter: str) -> bool:
+        price = self._chooser.meter(meter, self._day)
+        return price is not None and Fraction(price.price) > 0
+
+    def _price_meter(self, key: UsageKey, name: str, units: float, charged: float) -> BillLine:
         if name not in self._per_unit:
             price = self._chooser.meter(name, self._day)
             self._per_unit[name] = (
@@ -292,7 +301,7 @@ class _DayPricer:
             )
         if (per_unit := self._per_unit[name]) is None:
             return BillLine(*key, "", name, units, 0, name, True, is_priced=False)
-        numerator, denominator = units.as_integer_ratio()
+        numerator, denominator = charged.as_integer_ratio()
         numerator, denominator = numerator * per_unit[0], denominator * per_unit[1]
         return BillLine(*key, "", name, units, (2 * numerator + denominator) // (2 * denominator), name, True)
 

@@ -100,6 +100,14 @@ def test_meters_are_priced_per_unit_and_unpriced_items_are_listed():
     assert bill.unpriced_nodes == {"{}": 7200}
 
 
+@pytest.mark.parametrize(("sent", "received", "cost"), [("1", "5", 109), ("0", "5", 159), ("0", "0", 135)])
+def test_each_token_is_charged_once(sent, received, cost):
+    listed = {"llm_tokens": "3", "llm_input_tokens": sent, "llm_output_tokens": received}
+    meters = {"llm_tokens": 45.0, "llm_input_tokens": 25.0, "llm_output_tokens": 12.0}
+    rows = [{"name": name, "price": price} for name, price in listed.items()]
+    assert bill_of(prices(meters=rows), used("a", slots=1, meters=meters), up(2)).meters_cost == cost
+
+
 _HOURS = st.floats(0, 1e4)
 _ROW = st.tuples(
     st.integers(0, 1), st.sampled_from(["", "spot", "gone"]), _HOURS, _HOURS, _HOURS, st.floats(0, 1e15)
