@@ -1,6 +1,7 @@
 """Tests thaiyyal-llm against Ollama, which truncates long input by default."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -100,14 +101,14 @@ async def test_images_and_openai_options_are_translated():
     }
 
 
-@pytest.mark.parametrize(("fingerprint", "warnings"), [("fp_ollama", 2), ("fp_other", 0)])
-async def test_another_service_is_probed_once_and_ollama_behind_a_proxy_gets_a_warning(fingerprint, warnings):
-    body, ctx = REPLY | {"system_fingerprint": fingerprint}, Context()
+@pytest.mark.parametrize("fingerprint", ["fp_ollama", "fp_other"])
+async def test_another_service_is_probed_once_and_ollama_behind_a_proxy_is_refused(fingerprint):
+    body = REPLY | {"system_fingerprint": fingerprint}
     async with scripted(200, body) as server, opened(Llm(url=f"{server.url}/v1", model="m")) as llm:
         for _ in range(2):
-            await run_step(chat, prompt="a", connection=llm, ctx=ctx)
+            with failing("connection_failed") if fingerprint == "fp_ollama" else nullcontext():
+                await run_step(chat, prompt="a", connection=llm)
     assert [each.path for each in server.requests] == ["/", CHAT, CHAT]
-    assert len(ctx.lines) == warnings
 
 
 @pytest.mark.parametrize(("status", "at_once"), [(404, 3), (503, 1), (None, 1)])
@@ -130,13 +131,15 @@ async def test_ollama_is_recognized_after_an_outage_and_an_omitted_token_count_i
 
 
 @pytest.mark.parametrize("status", [302, 403, 404])
-async def test_a_proxy_that_blocks_only_the_native_api_still_works(status):
-    body, ctx = REPLY | {"system_fingerprint": "fp_ollama"}, Context()
-    async with scripted(200, body) as server, opened(Llm(url=f"{server.url}/v1", model="m")) as llm:
+async def test_a_proxy_that_blocks_only_the_native_api_needs_consent_to_truncation(status):
+    async with scripted(200, REPLY | {"system_fingerprint": "fp_ollama"}) as server:
         server.by_path = GREETING | {"/api/chat": (status, "")}
-        for _ in range(2):
-            assert (await run_step(chat, prompt="a", connection=llm, ctx=ctx))["text"] == "a"
-    assert len(ctx.lines) == 2
+        async with opened(Llm(url=f"{server.url}/v1", model="m")) as llm:
+            with failing("connection_failed", "allow_truncation"):
+                await run_step(chat, prompt="a", connection=llm)
+        assert CHAT not in [each.path for each in server.requests]
+        async with opened(Llm(url=f"{server.url}/v1", model="m", allow_truncation=True)) as llm:
+            assert (await run_step(chat, prompt="a", connection=llm))["text"] == "a"
 
 
 async def test_a_missing_model_is_not_requested_again_from_the_api_that_truncates():

@@ -40,6 +40,7 @@ class Llm(Connection):
         tls: Whether to verify the server's certificate for an https URL.
         ca: The certificate of a private CA, as PEM text.
         timeout_s: The timeout for each response, in seconds.
+        allow_truncation: Use Ollama even if a proxy blocks its native API. It then truncates long input silently.
     """
 
     url: str
@@ -49,6 +50,7 @@ class Llm(Connection):
     tls: Tls = "verify"
     ca: str | None = None
     timeout_s: float = 300
+    allow_truncation: bool = False
 
     async def open(self) -> None:
         self._headers = {"content-type": "application/json", "accept": "application/json"}
@@ -57,7 +59,7 @@ class Llm(Connection):
             self._headers |= checked_headers({"authorization": f"Bearer {self.token}"}, field="token")
         self.web = Web(self, self.url, tls=self.tls, ca=self.ca, timeout_s=self.timeout_s)
         self._url = httpx2.URL(self.url)
-        transport = _Transport(self.web, self._url, self._headers)
+        transport = _Transport(self.web, self._url, self._headers, self.allow_truncation)
         self.api = openai.AsyncOpenAI(
             base_url=self._url.copy_with(query=None),
             default_query=dict(self._url.params),
@@ -100,14 +102,14 @@ class Llm(Connection):
             raise self.not_understood() from None
         if not isinstance(response, dict):
             return response
-        if answer.http_response.extensions["is_native_ollama"]:
+        if is_native := answer.http_response.extensions["is_native_ollama"]:
             response = ollama.openai_response(response)
-        elif response.get("system_fingerprint") == ollama.FINGERPRINT:
-            ctx.log(
-                "Ollama may have truncated the prompt, because its native API is not reachable at this URL. "
-                "Connect to Ollama directly, or let the proxy forward /, /api/chat and /api/embed."
-            )
         meter_tokens(ctx, response)  # The service bills the tokens even if the step rejects the response.
+        if (
+            not (is_native or self.allow_truncation)
+            and response.get("system_fingerprint") == ollama.FINGERPRINT
+        ):
+            raise _may_truncate()
         return response
 
     def not_understood(self) -> ConnectionFailed:
@@ -118,8 +120,9 @@ class Llm(Connection):
 class _Transport(httpx2.AsyncBaseTransport):
     """Sends requests without the library's headers, which can contain values from environment variables."""
 
-    def __init__(self, web: Web, url: httpx2.URL, headers: dict[str, str]) -> None:
+    def __init__(self, web: Web, url: httpx2.URL, headers: dict[str, str], allow_truncation: bool) -> None:
         self._web = web
+        self._allow_truncation = allow_truncation
         self._headers = headers
         base = str(url).rstrip("/")
         self._root = base.removesuffix("v1")
@@ -158,6 +161,8 @@ class _Transport(httpx2.AsyncBaseTransport):
                 "POST", self._root + path, headers, native_body, answer_bytes_max
             )
             is_ollama = not _is_blocked_by_proxy(answer)
+            if not is_ollama and not self._allow_truncation:
+                raise _may_truncate()
         if not is_ollama:
             answer = await self._web.request("POST", str(request.url), headers, body, answer_bytes_max)
             # A chat response identifies the service if the probe could not. Embeddings have no fingerprint.
@@ -181,6 +186,15 @@ class _Transport(httpx2.AsyncBaseTransport):
             content=answer.body,
             extensions={"is_native_ollama": is_ollama},
         )
+
+
+def _may_truncate() -> ConnectionFailed:
+    text = (
+        "Ollama's native API is not reachable at this URL, and its other API silently truncates long input: connect to "
+        "Ollama directly, or let the proxy forward /, /api/chat and /api/embed. "
+        "To accept truncation, set allow_truncation"
+    )
+    return ConnectionFailed(text, field="url", retryable=False)
 
 
 def _failure(web: Web, answer: Answer) -> StepFailed:
