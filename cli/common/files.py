@@ -1,4 +1,4 @@
-"""Reads user-supplied workflows, inputs and values, in JSON or YAML and in any common encoding."""
+"""Reads user-supplied workflows, inputs and values, in JSON or YAML."""
 
 from __future__ import annotations
 
@@ -176,18 +176,11 @@ def read_text(path: str) -> str:
 
 
 def text_of(path: str, content: bytes) -> str:
-    """Decode content that was read from `path`, falling back to Windows-1252 with a warning."""
+    """Decode content that was read from `path`. End the command if it is not Unicode text."""
     try:
         return decode_text(content)
     except SourceInvalid as error:
-        text = _decode_cp1252(content)
-        if text is None:
-            raise InvalidDocumentFile(path, error.message, None) from None
-    click.echo(
-        f"{path}: warning: the file is not UTF-8, so it was read as Windows-1252; check its accented letters",
-        err=True,
-    )
-    return text
+        raise InvalidDocumentFile(path, error.message, None) from None
 
 
 def take_standard_input() -> None:
@@ -198,16 +191,6 @@ def take_standard_input() -> None:
             "only one argument can be read from standard input; give the others as files", exits.USAGE
         )
     meta[_STDIN_TAKEN_KEY] = True
-
-
-def _decode_cp1252(content: bytes) -> str | None:
-    """Decode as Windows-1252, which spreadsheets often use. Return None for content that is not text."""
-    if b"\0" in content:
-        return None
-    try:
-        return content.decode("cp1252").replace("\r\n", "\n").replace("\r", "\n")
-    except UnicodeDecodeError:
-        return None
 
 
 def _json(text: str) -> Any:

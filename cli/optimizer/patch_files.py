@@ -138,10 +138,7 @@ def _changed_text(name: str, source: WorkflowSource, before: Tree, after: Tree) 
 def _encode_like(name: str, text: str, original: bytes) -> bytes:
     """Encode the text like `original`. Unchanged lines keep their line endings."""
     encoding, bom_length = encoding_of(original)
-    try:
-        old = original[bom_length:].decode(encoding)
-    except UnicodeDecodeError:
-        encoding, bom_length, old = "cp1252", 0, original.decode("cp1252")
+    old = original[bom_length:].decode(encoding)
     old_lines, new_lines = (re.findall(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+", each) for each in (old, text))
     end = max(("\n", "\r\n", "\r"), key=re.findall(r"\r\n|\r|\n", old).count)
     lines: list[str] = []

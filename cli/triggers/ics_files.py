@@ -17,7 +17,7 @@ from cli.common import exits
 from cli.common.files import file_bytes_max, file_value
 from cli.triggers.ics_events import PROPERTIES, ClosedPeriod, IcsEvent, InvalidIcsEvent, read_event, wall_time
 from cli.ui.output import abbreviate_list
-from node.language.loading.source import encoding_of
+from node.language.loading.source import NUL_REASON, encoding_of
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.time_zones import zone_of
 
@@ -56,7 +56,8 @@ def read_closures(path: str, *, since: date, last: date, zone: tzinfo | None = N
 
     Raises `exits.Stop` with the cause and a fix if the file cannot be used.
     """
-    text, notes = _read_text(path)
+    text = _read_text(path)
+    notes: list[str] = []
     events = _events(path, _calendars(path, text), zone)
     common_zone = _common_zone(path, events)
     if common_zone is not None:
@@ -198,8 +199,8 @@ def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
     ]
 
 
-def _read_text(path: str) -> tuple[str, list[str]]:
-    """Return the file's text with folded lines joined and LF line endings, and any notes about its encoding."""
+def _read_text(path: str) -> str:
+    """Return the file's text with folded lines joined and LF line endings."""
     url = _URL.fullmatch(path)
     if url is not None:
         text = f"{path} is a URL: download it first with curl -fLo closing-days.ics https://{url[1]}"
@@ -212,18 +213,19 @@ def _read_text(path: str) -> tuple[str, list[str]]:
             _refuse(path, what)
     encoding, mark_length = encoding_of(content)
     content = content[mark_length:]
-    notes = []
     if encoding == "utf-8":
         content = _FOLD.sub(b"", content)  # A fold may split a multibyte character.
     try:
         text = content.decode(encoding)
-    except UnicodeDecodeError:
-        text = content.decode("cp1252", "replace")
-        notes.append(
-            f"{path}: the file is not UTF-8, so it was read as Windows-1252: check its accented characters"
+    except UnicodeDecodeError as error:
+        _refuse(
+            path,
+            f"is not {encoding.upper()} text (byte 0x{content[error.start]:02x}): save the file as UTF-8",
         )
+    if "\0" in text:
+        _refuse(path, f"cannot be read, because {NUL_REASON}: save the file as UTF-8")
     text = re.sub(r"\r{0,2}\n|\r", "\n", text)
-    return (text if encoding == "utf-8" else re.sub(r"\n[ \t]", "", text)), notes
+    return text if encoding == "utf-8" else re.sub(r"\n[ \t]", "", text)
 
 
 def _calendars(path: str, text: str) -> list[_Calendar]:

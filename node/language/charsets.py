@@ -8,7 +8,7 @@ from typing import Final
 
 _SINGLE_BYTE_CODECS: Final = frozenset(
     (
-        *("latin_1", "koi8_r", "koi8_u", "mac_roman", "cp437", "cp850", "cp852", "cp866", "tis_620"),
+        *("latin_1", "koi8_r", "koi8_u", "mac_roman", "cp437", "cp850", "cp852", "cp866", "cp874", "tis_620"),
         *(f"iso8859_{part}" for part in (2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16)),
         *(f"cp{page}" for page in range(1250, 1259)),
     )
@@ -26,5 +26,5 @@ MULTI_BYTE_CODECS: Final = frozenset(
 def codec_for_charset(label: str) -> str:
     """Return the Python codec for a charset name, or "" for UTF-8 and for unsupported names."""
     key = re.sub("[^a-z0-9]+", "_", label.strip().lower())
-    codec: str = aliases.get(key, key)
+    codec: str = "cp874" if key == "windows_874" else aliases.get(key, key)  # Python lacks this alias.
     return codec if codec in _SINGLE_BYTE_CODECS or codec in MULTI_BYTE_CODECS else ""

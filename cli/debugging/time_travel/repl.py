@@ -60,7 +60,7 @@ def echo_lines(lines: Iterable[str]) -> None:
 def script_lines(stream: io.BufferedReader) -> Iterator[str]:
     """Yield a script's lines as they arrive, skipping blank lines and comments.
 
-    The Unicode encoding is detected. Raises `DebugCommandError`.
+    The script is UTF-8, unless it has a byte-order mark. Raises `DebugCommandError`.
     """
     encoding, mark_length = encoding_of(stream.peek(4))
     stream.read(mark_length)

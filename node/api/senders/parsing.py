@@ -1,7 +1,8 @@
 """Parses the headers, query, form and body of a webhook request into workflow values.
 
-Some third-party senders declare the wrong content type or charset, so parsing is lenient. The time that it takes
-depends only on the size of the body.
+Some third-party senders declare the wrong content type, so parsing is lenient. Text is in its declared charset, or else
+UTF-8, and a value that is invalid in that charset stays bytes. The time that parsing takes depends only on the
+size of the body.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from node.language.charsets import MULTI_BYTE_CODECS, codec_for_charset
+from node.language.charsets import codec_for_charset
 from node.language.steps.base import HttpResponse
 from node.language.v2.formats.encodings import InvalidEncoding, text_of
 from node.language.v2.steps.http_response_bodies import body_value, charset, media_type
@@ -36,7 +37,7 @@ def header_map(headers: Iterable[tuple[str, str]]) -> dict[str, str]:
     lines: dict[str, list[str]] = {}
     for name, value in headers:
         raw = value.encode("utf-8", "surrogateescape")
-        lines.setdefault(name.lower(), []).append(raw.decode(_detect_codec(raw, "latin-1")))
+        lines.setdefault(name.lower(), []).append(_header_text(raw))
     return {name: ", ".join(values) for name, values in lines.items()}
 
 
@@ -52,7 +53,7 @@ def parse_body(body: bytes, content_type: str) -> Value:
         try:
             return text_of(Bytes(body, content_type), None) or None
         except InvalidEncoding:
-            pass  # fall back to lossy decoding
+            return Bytes(body, kind or None)
     value = body_value(HttpResponse(200, {"content-type": content_type}, body))
     return value.removeprefix("\ufeff") if type(value) is str else value
 
@@ -93,8 +94,17 @@ def parse_urlencoded(encoded: bytes, content_type: str = "") -> dict[str, Value]
     for name, value in pairs:
         if name in (b"charset", b"_charset_"):  # PayPal and browsers declare the charset in a field
             declared = declared or codec_for_charset(value.decode("latin-1"))
-    codec = _detect_codec(b"&".join(half for pair in pairs for half in pair), declared)
-    return _by_name((name.decode(codec, "replace"), value.decode(codec, "replace")) for name, value in pairs)
+    codec = declared or "utf-8"
+    return _by_name(
+        (name.decode(codec, "backslashreplace"), _field_value(value, codec)) for name, value in pairs
+    )
+
+
+def _field_value(data: bytes, codec: str) -> Value:
+    try:
+        return data.decode(codec)
+    except UnicodeDecodeError:
+        return Bytes(data)
 
 
 _BARE_PERCENT: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
@@ -110,15 +120,12 @@ def percent_decoded(data: bytes) -> bytes:
     return a2b_qp(data.replace(b"=", b"=3D").replace(b"%", b"="))
 
 
-def _detect_codec(data: bytes, declared: str) -> str:
-    """Choose a codec. Valid UTF-8 overrides a declared single-byte charset, as it is rarely valid by accident."""
-    if declared in MULTI_BYTE_CODECS:
-        return declared
+def _header_text(data: bytes) -> str:
+    """Decode a header as UTF-8, or else as Latin-1, which HTTP specifies and which preserves each byte."""
     try:
-        data.decode()
+        return data.decode()
     except UnicodeDecodeError:
-        return declared or "cp1252"
-    return "utf-8"
+        return data.decode("latin-1")
 
 
 def _by_name(fields: Iterable[tuple[str, Value]]) -> dict[str, Value]:
@@ -169,7 +176,7 @@ def _parts(pieces: Iterable[bytes]) -> Iterator[tuple[str, Value]]:
 
 
 def _part(head: bytes, data: bytes) -> tuple[str, Value]:
-    lines = [line.partition(":") for line in head.decode(_detect_codec(head, "")).split("\n")]
+    lines = [line.partition(":") for line in _header_text(head).split("\n")]
     headers = {name.strip().lower(): value.strip() for name, _, value in lines}
     disposition = {
         name.lower(): quoted or plain.strip()

@@ -59,7 +59,9 @@ VALUES: Final[Mapping[str, StepTypeDoc]] = {
                 rare=True,
             ),
             "encoding": FieldDoc(
-                "The character encoding of a file. Detected by default.", example="windows-1252", rare=True
+                "The encoding of a file. Defaults to the declared one, or UTF-8.",
+                example="windows-1252",
+                rare=True,
             ),
         },
         begins={"input_type": "AUTO"},

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 SourceFormat = Literal["json", "yaml"]
 
 # UTF-32 comes before UTF-16, because its byte-order mark starts with that of UTF-16.
+NUL_CHECK_CHARS: Final = 1024
+NUL_REASON: Final = "it has zero bytes, so it is not text, or is UTF-16 without a byte-order mark"
 _BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -66,18 +68,17 @@ class WorkflowSource:
 
 
 def encoding_of(content: bytes) -> tuple[str, int]:
-    """Detect the Unicode encoding from the first bytes. Return it with the length of the byte-order mark."""
+    """Return the encoding that a byte-order mark declares, or else UTF-8, with the length of that mark."""
     for mark, name in _BYTE_ORDER_MARKS:
         if content.startswith(mark):
             return name, len(mark)
-    # Source files start with an ASCII character, which has one zero byte in UTF-16.
-    return "utf-16-be" if content[:1] == b"\0" else "utf-16-le" if content[1:2] == b"\0" else "utf-8", 0
+    return "utf-8", 0
 
 
 def decode_text(content: bytes) -> str:
     """Decode UTF-8, UTF-16 or UTF-32 text, and normalize its line endings to LF.
 
-    Only UTF-32 needs a byte-order mark. Raises `SourceInvalid`.
+    UTF-16 and UTF-32 need a byte-order mark. Raises `SourceInvalid`.
     """
     encoding, mark_length = encoding_of(content)
     content = content[mark_length:]
@@ -88,6 +89,8 @@ def decode_text(content: bytes) -> str:
         raise SourceInvalid(
             f"line {line} is not {encoding.upper()} text (byte 0x{content[error.start]:02x}): save the file as UTF-8"
         ) from None
+    if "\0" in text[:NUL_CHECK_CHARS]:
+        raise SourceInvalid(f"{NUL_REASON}: save the file as UTF-8")
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 

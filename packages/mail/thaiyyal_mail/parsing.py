@@ -195,10 +195,9 @@ def _decoded(raw: bytes, charset: str, problems: list[str]) -> str:
             return _clean(raw.decode(name))
         text = raw.decode(name, "replace")
     except (LookupError, ValueError):
-        name, text = "utf-8", raw.decode(errors="replace")
+        text = raw.decode(errors="replace")
     problems.append("a text part does not match its declared charset, and may have wrong characters")
-    is_western = name == "utf-8" and text.replace("\ufffd", "").isascii()
-    return _clean(raw.decode("cp1252", "replace") if is_western else text)
+    return _clean(text)
 
 
 def _clean(text: str) -> str:

@@ -86,7 +86,7 @@ def read(
         skip: The line numbers to skip. -1 is the last line.
         types: The type of each column, by name. `*` applies to all other columns.
         delimiter: For CSV: the delimiter. It is detected by default.
-        encoding: For CSV: the text encoding. It is detected by default.
+        encoding: For CSV: the text encoding. Defaults to the one that the file declares, or else UTF-8.
         limit: The maximum number of rows on a page, up to 10,000.
         after: The `next` value of the previous page.
     """

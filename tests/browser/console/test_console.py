@@ -160,10 +160,10 @@ def test_inputs_accept_multiline_text_and_common_file_encodings(page: Page, scen
             drop(letter, "letter.txt", LETTER.encode(encoding))
             expect(letter).to_have_value(LETTER)
         drop(letter, "old.txt", b"5 \x80 f\xfcr alle")
-        expect(letter).to_have_value("5 € für alle")
-        expect(page.get_by_text("it was read as Windows-1252")).to_be_visible()
+        expect(page.get_by_text("Could not load old.txt: it is not UTF-8 text")).to_be_visible()
+        expect(letter).to_have_value(LETTER)
         drop(letter, "picture.png", b"\x89PNG\r\n\x1a\n\0\0\0")
-        expect(page.get_by_text("Could not load picture.png: it is not a text file")).to_be_visible()
+        expect(page.get_by_text("Could not load picture.png: it is not UTF-8 text")).to_be_visible()
         letter.evaluate(
             """(field) => {
                 const files = new DataTransfer()

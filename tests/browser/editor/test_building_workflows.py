@@ -126,7 +126,7 @@ def test_a_shop_webhook_with_a_check_and_an_approval(editor: Page, service: Ledg
 
 def test_a_nightly_report_from_a_csv(editor: Page, studio: Scene, tmp_path: Path) -> None:
     sales = tmp_path / "sales.csv"  # as Excel saves it in Germany
-    sales.write_bytes("Stadt;Betrag\r\nKöln;10,50\r\nUlm;4,00\r\nKöln;2,25\r\n".encode("cp1252"))
+    sales.write_bytes("Stadt;Betrag\r\nKöln;10,50\r\nUlm;4,00\r\nKöln;2,25\r\n".encode("utf-8-sig"))
     hand = Mouse(editor)
     with serving(sales) as url:
         hand.add("download", "http", "fetch")

@@ -149,7 +149,7 @@ def test_anomalies_without_enough_history_point_to_a_comparison(analytics):
     assert "thaiyyal-node analytics compare" in err
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_query_file_is_read_in_common_encodings(analytics, tmp_path, encoding):
     content = "-- Größe\r\nselect 'café', $n + 1;\r\n\r\n\x1a".encode(encoding)
     (tmp_path / "a query.SQL").write_bytes(content)

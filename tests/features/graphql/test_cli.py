@@ -217,12 +217,11 @@ def test_no_file_is_stored_if_one_is_invalid(command: Command) -> None:
     [
         TEXT.encode("utf-8-sig"),
         f"\ufeff{TEXT}".encode("utf-8-sig"),
-        TEXT.encode("utf-16-be"),
-        TEXT.encode("cp1252"),
+        TEXT.encode("utf-16"),
         TEXT.replace("\n", "\r").encode(),
         f"{TEXT}\n \t\n\x1a".encode(),
     ],
-    ids=["mark", "two marks", "UTF-16", "Windows-1252", "CR", "blank lines"],
+    ids=["mark", "two marks", "UTF-16", "CR", "blank lines"],
 )
 def test_encoding_and_editor_artifacts_do_not_change_a_document_id(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "a.graphql").write_bytes(content)

@@ -63,7 +63,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ("order.yaml", YAML, "utf-8"),
         ("order.yml", YAML.replace("\n", "\r\n"), "utf-8-sig"),
-        ("order.yaml", YAML.replace("\n", "\r\n", 5).rstrip(), "cp1252"),
+        ("order.yaml", YAML.replace("\n", "\r\n", 5).rstrip(), "utf-8"),
         ("order.json", JSON, "utf-16"),
         ("order.json", JSON.replace("    ", "\t") + "\n", "utf-8"),
         ('my "größe".json', json.dumps(BEFORE), "utf-8"),

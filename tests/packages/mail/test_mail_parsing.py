@@ -71,7 +71,6 @@ def test_a_damaged_mail_is_still_a_value():
         ("iso-2022-jp", "iso-2022-jp", "請求"),
         ("koi8-r", "koi8-r", "счёт"),
         ("us-ascii", "utf-8", "தையல்"),
-        ("utf-8", "cp1252", "Grüße"),
         ("unknown-8bit", "utf-8", "Grüße"),
     ],
 )
@@ -145,3 +144,8 @@ def test_an_attached_mail_in_base64_is_decoded():
 def test_a_parameter_cannot_add_an_attribute():
     html = filled('<a id="b" title=%(a)s href="%(a)s">%(a)s</a>', {"a": "x y"})
     assert html == '<a id="b" title=x&#32;y href="x y">x y</a>'
+
+
+def test_an_undeclared_charset_is_reported_and_not_guessed():
+    mail = parse(b"Subject: a\n\n" + "счет".encode("cp1251"))
+    assert (set(mail["text"]), len(mail["problems"])) == ({"\ufffd"}, 1)

@@ -139,13 +139,10 @@ async def test_an_input_file_is_parsed_as_json_or_else_read_as_text(
     }  # fmt: skip
 
 
-async def test_a_file_in_windows_1252_is_read_with_a_warning(
-    served: Served, command: Command, workflow: str
-) -> None:
-    Path("sales.csv").write_bytes(CSV.replace("\n", "\r\n").encode("cp1252"))
+async def test_a_file_that_is_not_unicode_is_refused(served: Served, command: Command, workflow: str) -> None:
+    Path("sales.csv").write_bytes("name\nข้าว".encode("cp874"))
     status, _, err = await command("run", workflow, "-i", "csv=@sales.csv", "--node", served.address)
-    assert (status, inputs_of(served)) == (0, {"csv": CSV})
-    assert err == transcribed("sales.csv", "UTF-8", "Windows-1252")
+    assert (status, err) == (1, transcribed("sales.csv", "line 2", "UTF-8"))
 
 
 async def test_an_input_comes_from_standard_input(

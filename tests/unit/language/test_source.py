@@ -23,8 +23,6 @@ TEXT = "nodes:\n  - id: ä\n"
         TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r").encode(),
         TEXT.encode("utf-16"),
-        TEXT.encode("utf-16-le"),
-        TEXT.encode("utf-16-be"),
         codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
         TEXT.encode("utf-32"),
     ],
@@ -36,6 +34,8 @@ def test_a_text_is_the_same_in_whatever_encoding_it_was_saved(content: bytes) ->
 def test_an_encoding_that_cannot_be_known_is_not_guessed() -> None:
     with pytest.raises(SourceInvalid, check=transcribed("2", "UTF-8", "0xe4")):
         decode_text(TEXT.encode("cp1252"))
+    with pytest.raises(SourceInvalid, match="byte-order mark"):
+        decode_text("a: 1".encode("utf-16-le"))
 
 
 @pytest.mark.parametrize(

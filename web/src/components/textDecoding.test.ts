@@ -9,26 +9,19 @@ const utf16 = (text: string, isBig: boolean) => {
   return bytes
 }
 
-test("a text is the same whatever Unicode it was saved as, with a byte-order mark or without", () => {
+test("a text is the same in UTF-8, and in UTF-16 with a byte-order mark", () => {
   const utf8 = new TextEncoder().encode(TEXT)
-  for (const bytes of [utf8, new Uint8Array([0xef, 0xbb, 0xbf, ...utf8])])
-    expect(decodeText(bytes)).toEqual({ text: TEXT, note: "" })
-  for (const isBig of [false, true]) {
-    expect(decodeText(utf16(`\ufeff${TEXT}`, isBig))).toEqual({ text: TEXT, note: "" })
-    expect(decodeText(utf16("plain and latin", isBig))).toEqual({ text: "plain and latin", note: "" })
-  }
+  for (const bytes of [utf8, new Uint8Array([0xef, 0xbb, 0xbf, ...utf8])]) expect(decodeText(bytes)).toBe(TEXT)
+  for (const isBig of [false, true]) expect(decodeText(utf16(`\ufeff${TEXT}`, isBig))).toBe(TEXT)
 })
 
-test("text that is not Unicode is read as Windows-1252, with a warning", () => {
-  const bytes = new Uint8Array([0xfc, 0x62, 0x65, 0x72])
-  expect(decodeText(bytes)).toMatchObject({ text: "über", note: expect.stringContaining("Windows-1252") })
-})
-
-test("a picture is no text", () => {
+test("another encoding is not guessed, and a picture is not text", () => {
+  const thai = new Uint8Array([0xa2, 0xe9, 0xd2, 0xc7])
   const png = new Uint8Array([0x89, 0x50, 0x4e, 0x47, 0x0d, 0x0a, 0x1a, 0x0a, 0, 0, 0, 0x0d, 0x49, 0x48])
-  expect(() => decodeText(png)).toThrow("not a text file")
+  for (const bytes of [thai, png, utf16("no mark", false)])
+    expect(() => decodeText(bytes)).toThrow("Save it as UTF-8")
 })
 
 test("an empty file is an empty text", () => {
-  expect(decodeText(new Uint8Array())).toEqual({ text: "", note: "" })
+  expect(decodeText(new Uint8Array())).toBe("")
 })

@@ -16,12 +16,7 @@ interface ParsedWorkflow {
 
 /** Read a file as a definition that the canvas can show. */
 export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
-  const { text, note } = decodeText(new Uint8Array(await file.arrayBuffer()))
-  const { definition, warnings } = await parseWorkflowText(text)
-  return {
-    definition,
-    warnings: note ? [{ step: "", field: "", path: "", message: note }, ...warnings] : warnings,
-  }
+  return parseWorkflowText(decodeText(new Uint8Array(await file.arrayBuffer())))
 }
 
 /** Parse text as a definition that the canvas can show. */

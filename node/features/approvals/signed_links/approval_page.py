@@ -155,6 +155,8 @@ async def _read_submission(
         form_data = ApprovalFormData(
             {name: text if type(text) is list else [text] for name, text in fields.items()}
         )
+        if not all(type(text) is str for texts in form_data.texts.values() for text in texts):
+            raise invalid_value("the body", "a field is not valid text; send the form as UTF-8")
     restore_previous_files(call, controls, form_data)
     size = sum(len(text) for texts in form_data.texts.values() for text in texts)
     return form_data, *await call.server.bodies.decode(size, lambda: parse_response(spec, form_data))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from node.language.loading.source import encoding_of
+from node.language.loading.source import NUL_CHECK_CHARS, NUL_REASON, encoding_of
 from node.language.v2.steps.http_response_bodies import charset
 from node.language.values import Bytes
 
@@ -17,24 +17,40 @@ class InvalidEncoding(ValueError):
 
 
 def text_of(file: Bytes, encoding: str | None) -> str:
-    """Decode a file by its byte-order mark, or else by `encoding`.
+    """Decode a file in its declared encoding, or else as UTF-8. Raises `InvalidEncoding`.
 
-    Without either, try UTF-8, and then the charset of the XML declaration or media type, which defaults to
-    Windows-1252. Raises `InvalidEncoding`.
+    The first of these declares it: a byte-order mark, `encoding`, an XML declaration, the charset of the media type.
     """
-    data = file.data
-    detected, mark_length = encoding_of(data)
-    codec = detected if encoding is None else _codec(encoding)
-    if encoding is not None and not mark_length and codec != "utf_16":
-        return _decoded(data, codec, encoding)
-    if mark_length or detected != "utf-8":
-        return _decoded(data[mark_length:], detected, detected.upper())
+    given = None if encoding is None else _codec(encoding)
+    codec, mark_length = encoding_of(file.data)
+    data = file.data[mark_length:]
+    if not mark_length:
+        if given == "utf_16":
+            raise InvalidEncoding(
+                'the file has no byte-order mark: set "encoding" to "utf-16le" or "utf-16be"'
+            )
+        codec = given or _xml_codec(data) or charset(file.type or "") or codec
     try:
-        return data.decode()
-    except UnicodeDecodeError:
-        declared = _DECLARED.match(data.lstrip())
-        codec = charset(f";charset={declared[1].decode()}" if declared else file.type or "")
-        return _decoded(data, codec or "cp1252", codec or "Windows-1252")
+        text = data.decode(codec)
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise InvalidEncoding(
+            f"line {line} is not valid {codec.upper().replace('_', '-')} (byte 0x{data[error.start]:02x}): "
+            'save the file as UTF-8, or set "encoding", such as "windows-1252" (Western), '
+            '"windows-1251" (Cyrillic) or "windows-874" (Thai)'
+        ) from None
+    if "\0" in text[:NUL_CHECK_CHARS]:
+        raise InvalidEncoding(
+            f'{NUL_REASON}: save the file as UTF-8, or set "encoding" to "utf-16le" or "utf-16be"'
+        )
+    return text
+
+
+def _xml_codec(data: bytes) -> str:
+    """Return the codec of an XML declaration, or "". A declaration in ASCII cannot truly declare UTF-16."""
+    declared = _DECLARED.match(data[:NUL_CHECK_CHARS].lstrip())
+    codec = "" if declared is None else charset(f";charset={declared[1].decode()}") or "utf-8"
+    return "" if codec.startswith(("utf_16", "utf_32")) else codec
 
 
 def _codec(encoding: str) -> str:
@@ -42,14 +58,3 @@ def _codec(encoding: str) -> str:
     if not codec:
         raise InvalidEncoding(f'unknown encoding {encoding[:40]!r}; use "utf-8", "utf-16", "windows-1252", …')
     return codec
-
-
-def _decoded(data: bytes, codec: str, shown: str) -> str:
-    try:
-        return data.decode(codec)
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InvalidEncoding(
-            f"line {line} is not valid {shown} (byte 0x{data[error.start]:02x}): set the encoding of the file, as in "
-            '"encoding": "windows-1252"'
-        ) from None

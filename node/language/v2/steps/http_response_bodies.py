@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
@@ -24,7 +25,6 @@ _IS_FILE: Final = re.compile(
 )
 """Media types that are always bytes. A type that is neither this nor `_IS_TEXT` is text if it decodes as text."""
 _IS_TEXT: Final = re.compile(r"text/|.*[/+](?:json|xml|javascript|yaml|csv|x-www-form-urlencoded)$")
-_VALID_NON_ASCII: Final = re.compile(r"[^\x00-\x7f\ufffd]")
 _CONTROL_BYTE: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 
 
@@ -42,7 +42,7 @@ def body_value(response: HttpResponse) -> Value:
     if kind != "application/json" and not kind.endswith("+json"):
         return value
     if isinstance(value, Bytes):
-        raise ValueError("it is no text")
+        raise ValueError("it is not valid text in UTF-8, or in the charset that its content type names")
     try:
         # RFC 8259 allows parsers to ignore a byte-order mark.
         return decode_whole(value.removeprefix("\ufeff"))
@@ -81,33 +81,21 @@ def media_type(content_type: str) -> str:
 
 
 def _text_or_bytes(response: HttpResponse) -> str | Bytes:
-    """Decode the body as text if possible, and otherwise return it as `Bytes`.
-
-    UTF-8 is tried even if the header names a single-byte charset, which is often just the server's default. Text in
-    such a charset is not valid UTF-8 by accident.
-    """
+    """Decode the body in its declared charset, or else as UTF-8. Return it as `Bytes` if it is not such text."""
     body, content_type = response.body, response.headers.get("content-type", "")
     kind, codec = media_type(content_type), charset(content_type)
-    if not _IS_FILE.match(kind):
-        if body.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) and not codec:
-            codec = "utf_16"
-        if codec in MULTI_BYTE_CODECS:
-            return body.decode(codec, "replace")
-        try:
-            return body.decode()
-        except UnicodeDecodeError:
-            may_be_text = _CONTROL_BYTE.search(body) is None
-            if codec and (may_be_text or _IS_TEXT.match(kind)):
-                return body.decode(codec, "replace")
-            if may_be_text and _IS_TEXT.match(kind):
-                return _without_charset(body)
+    if body.startswith(BOM_UTF8):
+        codec = ""
+    elif body.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) and not codec:
+        codec = "utf_16"
+    # Any bytes are valid in a single-byte charset, which some servers add to every content type.
+    is_binary = (
+        codec and codec not in MULTI_BYTE_CODECS and not _IS_TEXT.match(kind) and _CONTROL_BYTE.search(body)
+    )
+    if not _IS_FILE.match(kind) and not is_binary:
+        with suppress(UnicodeDecodeError):
+            return body.decode(codec or "utf-8")
     return Bytes(body, kind or None, _file_name(response.headers.get("content-disposition", "")))
-
-
-def _without_charset(body: bytes) -> str:
-    """Decode invalid UTF-8 as damaged UTF-8 if it has multi-byte characters, else as Windows-1252 like browsers."""
-    text = body.decode("utf-8", "replace")
-    return text if _VALID_NON_ASCII.search(text) else body.decode("cp1252", "replace")
 
 
 def _file_name(disposition: str) -> str | None:

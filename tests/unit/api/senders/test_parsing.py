@@ -44,13 +44,12 @@ RUSSIAN = '<?xml version="1.0" encoding="koi8-r"?><a>да</a>'
         ('{"a": "ü"}'.encode("utf-16"), "application/json", {"a": "ü"}),
         ('{"a": "ü"}'.encode("latin-1"), "application/json; charset=iso-8859-1", {"a": "ü"}),
         (b"\xef\xbb\xbfhello", "text/plain", "hello"),
-        ("Größe".encode("latin-1"), "text/plain", "Größe"),
+        ("Größe".encode("latin-1"), "text/plain", Bytes(b"Gr\xf6\xdfe", "text/plain")),
         ("привет".encode("cp1251"), "text/plain; charset=windows-1251", "привет"),
-        ("привет".encode(), "text/plain; charset=windows-1251", "привет"),  # valid UTF-8 wins
         ("日本".encode("iso2022_jp"), "text/plain; charset=iso-2022-jp", "日本"),
         (RUSSIAN.encode("koi8-r"), "text/xml", RUSSIAN),
         (RUSSIAN.encode("koi8-r"), "", RUSSIAN),
-        (b"<a>\x81</a>", "application/soap+xml", "<a>\ufffd</a>"),
+        (b"<a>\x81</a>", "application/soap+xml", Bytes(b"<a>\x81</a>", "application/soap+xml")),
         (b"a,b\n", "application/octet-stream", Bytes(b"a,b\n", "application/octet-stream")),
         (b"\x89PNG\r\n\x1a\n", "image/png", Bytes(b"\x89PNG\r\n\x1a\n", "image/png")),
         (b"\x00\xff", "", Bytes(b"\x00\xff")),
@@ -88,7 +87,7 @@ def test_a_body_mislabelled_as_json_has_a_fallback_value(body: bytes, value: obj
     [
         ("a=1&b=x+y%2B&c=&d&&a=2", "", {"a": ["1", "2"], "b": "x y+", "c": "", "d": ""}),
         ("name=J%C3%BCrgen&n%C3%A4=ü", "", {"name": "Jürgen", "nä": "ü"}),
-        ("name=J%FCrgen", "", {"name": "Jürgen"}),
+        ("name=J%FCrgen", "", {"name": Bytes(b"J\xfcrgen")}),
         ("name=%FE", "application/x-www-form-urlencoded; charset=iso-8859-2", {"name": "ţ"}),
         (
             "first_name=%CF%E0&charset=windows-1251",

@@ -90,7 +90,7 @@ def test_a_bare_step_name_gets_a_hint_with_its_expression() -> None:
     assert step_result_hint("discounts", ["discount"]) is None
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_script_is_read_in_common_encodings_and_line_endings(encoding: str, end: str) -> None:
     saved = end.join(["# why?", "", " goto größe ", "back"]).encode(encoding)

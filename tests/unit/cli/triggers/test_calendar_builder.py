@@ -11,6 +11,7 @@ from typing import Any
 import click
 import pytest
 
+from cli.common.exits import Stop
 from cli.triggers.calendar_builder import make_calendar, read_weekdays
 from node.features.triggers.recurrence.calendar import parse_calendar
 from tests.transcripts import Transcribed, transcribed
@@ -309,7 +310,7 @@ def test_a_url_is_rejected_as_a_file() -> None:
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r", "\r\r\n"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_files_are_read_in_each_encoding_with_each_line_end(
     tmp_path: Path, line_end: str, encoding: str
 ) -> None:
@@ -317,7 +318,14 @@ def test_files_are_read_in_each_encoding_with_each_line_end(
     file = tmp_path / "days.ics"
     file.write_bytes(line_end.join([*lines, "END:VEVENT", "END:VCALENDAR", ""]).encode(encoding))
     assert closed(files=[str(file)]) == ["2027-12-24 Betriebsferien für alle"]
-    assert ("Windows-1252" in notes(files=[str(file)])) == (encoding == "cp1252")
+
+
+@pytest.mark.parametrize("encoding", ["cp1251", "utf-16-le"])
+def test_an_undeclared_encoding_is_refused(tmp_path: Path, encoding: str) -> None:
+    file = tmp_path / "days.ics"
+    file.write_bytes("BEGIN:VCALENDAR\nX-WR-CALNAME:Праздники\nEND:VCALENDAR\n".encode(encoding))
+    with pytest.raises(Stop, match="save the file as UTF-8"):
+        closed(files=[str(file)])
 
 
 def test_a_line_may_be_folded_within_a_character_and_a_file_may_have_several_calendars(

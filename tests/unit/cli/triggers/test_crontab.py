@@ -11,6 +11,7 @@ from typing import Any
 import click
 import pytest
 
+from cli.common.files import InvalidDocumentFile
 from cli.common.options import apply_declared_types
 from cli.triggers.crontab import Crontab, machine_zone, read_crontab
 from cli.triggers.shell_words import UnsupportedShellSyntax, read_command
@@ -244,12 +245,11 @@ def test_a_file_without_lines_is_refused_and_one_from_a_web_page_is_read(read: R
     assert [each.name for each in read(f"0 2 * * *\u00a0{RUN}\r").schedules] == ["report"]
 
 
-def test_an_old_file_may_be_windows_1252(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_file_that_is_not_unicode_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "crontab"
-    file.write_bytes(f"# täglich\n0 2 * * * {RUN} -i shop=Süd\n".encode("cp1252"))
-    (schedule,) = read_crontab(str(file), zone=ZONE).schedules
-    assert schedule.body["inputs"] == {"shop": "Süd"}
-    assert capsys.readouterr().err == transcribed()
+    file.write_bytes(f"0 2 * * * {RUN} -i shop=Юг\n".encode("cp1251"))
+    with pytest.raises(InvalidDocumentFile, match="UTF-8"):
+        read_crontab(str(file), zone=ZONE)
 
 
 def test_a_systemd_timer_is_rejected_with_an_explanation(read: Read) -> None:

@@ -43,15 +43,15 @@ def test_charsets_of_the_world_are_known(charset: str, codec: str) -> None:
     "charset", ["", "charset", "charset=", "charset=nonsense", "charset=zlib", "charset=idna"]
 )
 def test_text_without_a_valid_charset_is_utf_8(charset: str) -> None:
-    assert value("ü".encode() + b"\xfc", f"text/plain; {charset}") == "ü\ufffd"
+    assert value("ü".encode(), f"text/plain; {charset}") == "ü"
 
 
 def test_a_content_type_as_long_as_headers_get_is_read_in_one_pass() -> None:
     assert value(b"x", "text/plain" + (";" + " " * 65_000) * 30) == "x"  # else it takes minutes
 
 
-def test_utf_8_that_is_called_latin_1_stays_readable() -> None:
-    assert value("Jürgen €".encode(), "text/plain;charset=ISO-8859-1") == "Jürgen €"
+def test_the_declared_charset_decides_even_if_the_bytes_are_valid_utf_8() -> None:
+    assert value("Её".encode("cp1251"), "text/plain;charset=windows-1251") == "Её"
 
 
 @pytest.mark.parametrize(
@@ -79,6 +79,8 @@ PNG = bytes.fromhex("89504e470d0a1a0a0000000d49484452") + bytes(range(256))
         (PNG, "image/png", "image/png"),
         (PNG, "Image/PNG; charset=utf-8", "image/png"),
         (PNG, "", None),
+        ("ข้าว".encode("cp874"), "text/csv", "text/csv"),
+        (b"J\xfcrgen", "text/csv; charset=utf-8", "text/csv"),
         (PNG, "text/plain", "text/plain"),
         (PNG, "application/octet-stream;charset=ISO-8859-1", "application/octet-stream"),
         (b"%PDF-1.4 all letters", "application/pdf", "application/pdf"),
@@ -94,9 +96,6 @@ def test_binary_content_becomes_bytes(body: bytes, content_type: str, kind: str 
         (b"a;b\n", "application/octet-stream", "a;b\n"),
         (b"<svg/>", "image/svg+xml", "<svg/>"),
         (b"#EXTM3U", "audio/mpegurl", "#EXTM3U"),
-        (b"J\xfcrgen", "text/plain", "Jürgen"),
-        (b"5 \x80 for J\xfcrgen", "text/csv; charset=utf-8", "5 € for Jürgen"),
-        ("5 € ü".encode()[:-1], "text/plain", "5 € \ufffd"),
         (b"J\xfcrgen", "application/vnd.ms-excel; charset=latin1", "Jürgen"),
         ("ä;b".encode("utf-16"), "text/csv", "ä;b"),
         ("ä;b".encode("utf-16"), "application/octet-stream", "ä;b"),

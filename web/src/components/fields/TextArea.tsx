@@ -51,7 +51,6 @@ export function TextArea(props: TextAreaProps) {
   const area = useRef<HTMLTextAreaElement>(null)
   const chooser = useRef<HTMLInputElement>(null)
   const [stored, setStored] = useState(props.storedAs ?? "")
-  const [note, setNote] = useState("")
   const [refusal, setRefusal] = useState("")
   const [busy, setBusy] = useState("")
   const errorMessage = busy || refusal || problem || props.refused
@@ -65,25 +64,23 @@ export function TextArea(props: TextAreaProps) {
   latest.current = onStored
   const loadFile = async (file: File) => {
     setRefusal("")
-    setNote("")
     try {
       checkSize(file.size)
       const content = new Uint8Array(await file.arrayBuffer())
       const found = onStored && props.takesBytes ? tryDecodeText(content) : decodeText(content)
-      if (found && found.text.length <= SHOWN_MAX) put(found.text)
+      if (found !== undefined && found.length <= SHOWN_MAX) put(found)
       else if (!onStored)
         throw new Error(
-          `it has ${count(found!.text.length)} characters, and the limit for this field is ${count(SHOWN_MAX)}. Pass longer text as a workflow input.`,
+          `it has ${count(found!.length)} characters, and the limit for this field is ${count(SHOWN_MAX)}. Pass longer text as a workflow input.`,
         )
       else {
         setBusy(`Uploading ${file.name}…`)
         const value = found
-          ? { ...(await upload(new Blob([found.text], { type }))) }
+          ? { ...(await upload(new Blob([found], { type }))) }
           : await fileToValue(file)
         latest.current?.(value)
         setStored(`${file.name}, ${bytes(file.size)}`)
       }
-      setNote(found?.note ?? "")
     } catch (error) {
       setRefusal(`Could not load ${file.name}: ${(error as Error).message}`)
     }
@@ -93,7 +90,6 @@ export function TextArea(props: TextAreaProps) {
     let next = target.value
     if (props.isLine && (nativeEvent as InputEvent).inputType === "insertFromPaste")
       next = next.replace(/\n+$/, "")
-    setNote("")
     setRefusal("")
     onText(text.includes("\r\n") ? next.replaceAll("\n", "\r\n") : next)
   }
@@ -133,7 +129,6 @@ export function TextArea(props: TextAreaProps) {
             aria-label={`Remove ${stored}`}
             onClick={() => {
               setStored("")
-              setNote("")
               onStored?.(undefined)
             }}
           >
@@ -171,10 +166,10 @@ export function TextArea(props: TextAreaProps) {
       )}
       <small
         id={`${id}-hint`}
-        className={errorMessage ? "bad" : note || warning ? "wait" : ""}
-        role={errorMessage || note ? "status" : undefined}
+        className={errorMessage ? "bad" : warning ? "wait" : ""}
+        role={errorMessage ? "status" : undefined}
       >
-        {(errorMessage && renderInlineCode(errorMessage)) || note || warning || props.hint}
+        {(errorMessage && renderInlineCode(errorMessage)) || warning || props.hint}
       </small>
     </div>
   )

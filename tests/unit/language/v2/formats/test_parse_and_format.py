@@ -86,15 +86,19 @@ def test_a_value_that_is_no_text_needs_no_parse() -> None:
         (TABLE.encode(), {}, {}),
         (TABLE.encode("utf-8-sig"), {}, {}),
         (TABLE.encode("utf-16"), {}, {}),
-        (TABLE.encode("utf-16-le"), {}, {}),
-        (TABLE.encode("utf-16-be"), {}, {"encoding": "UTF-16"}),
-        (TABLE.encode("cp1252"), {}, {}),
+        (TABLE.encode("utf-16-le"), {}, {"encoding": "utf-16le"}),
+        (TABLE.encode("utf-16-be"), {}, {"encoding": "UTF-16BE"}),
+        (TABLE.encode("cp1252"), {}, {"encoding": "windows-1252"}),
         (TABLE.encode("cp850"), {"type": "text/csv; charset=cp850"}, {}),
         (TABLE.encode("cp850"), {"type": "text/csv"}, {"encoding": "cp850"}),
     ],
 )
 def test_bytes_are_decoded_with_their_encoding(data: bytes, labels: Any, options: Any) -> None:
     assert parse(file(data, **labels), input_type="CSV", **options) == ROWS
+
+
+def test_thai_is_read_in_its_windows_encoding() -> None:
+    assert parse(file('["ข้าว"]'.encode("cp874")), encoding="windows-874") == ["ข้าว"]
 
 
 def test_xml_uses_its_declared_encoding() -> None:
@@ -135,10 +139,11 @@ def test_xml_uses_its_declared_encoding() -> None:
         ("<a>\n<b></a>", {}, transcribed("line 2, column 6")),
         ("x", {"input_type": "PDF"}, transcribed("PDF", "AUTO, JSON")),
         (
-            file(b"\x81a"),
+            file("ข้าว".encode("cp874")),
             {"input_type": "CSV"},
-            transcribed("line 1", "Windows-1252", "0x81"),
+            transcribed("line 1", "UTF-8", "0xa2"),
         ),
+        (file("a,b".encode("utf-16-le")), {"input_type": "CSV"}, transcribed("byte-order mark")),
         (file(b"a"), {"encoding": "klingon"}, transcribed("klingon")),
     ],
 )

@@ -159,7 +159,7 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
   }
   const open = async (chosenFile: File) => {
     try {
-      const text = tryDecodeText(new Uint8Array(await chosenFile.arrayBuffer()))?.text
+      const text = tryDecodeText(new Uint8Array(await chosenFile.arrayBuffer()))
       const opened = await (text && isForeign(text, chosenFile.name) ? convertFile : readWorkflowFile)(
         chosenFile,
       )

@@ -42,7 +42,7 @@ export function useClipboard({ taken, remove, paste }: ClipboardHandlers) {
       event.preventDefault()
       const [file] = event.clipboardData!.files
       if (!file) return paste(event.clipboardData!.getData("text/plain"))
-      const read = async () => paste(decodeText(new Uint8Array(await file.arrayBuffer())).text)
+      const read = async () => paste(decodeText(new Uint8Array(await file.arrayBuffer())))
       read().catch(() => paste("")) // not text, for example an image
     }
     document.addEventListener("copy", onCopy)

@@ -134,12 +134,12 @@ export function ExpressionField(props: ExpressionFieldProps) {
     try {
       checkSize(file.size)
       const read = decodeText(new Uint8Array(await file.arrayBuffer()))
-      if (read.text.length > TEXT_CHARS_MAX)
+      if (read.length > TEXT_CHARS_MAX)
         throw new Error(
-          `it has ${count(read.text.length)} characters, and the limit is ${count(TEXT_CHARS_MAX)}. Pass longer text as a workflow input.`,
+          `it has ${count(read.length)} characters, and the limit is ${count(TEXT_CHARS_MAX)}. Pass longer text as a workflow input.`,
         )
-      onText(read.text)
-      setNote(read.note ? { text: read.note } : undefined)
+      onText(read)
+      setNote(undefined)
     } catch (failure) {
       setNote({ text: `Could not load ${file.name}: ${(failure as Error).message}`, isBad: true })
     }
