@@ -10,7 +10,7 @@ import asyncio
 import codecs
 import json
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Annotated, Final, Literal
 from urllib.parse import quote
 
@@ -61,6 +61,7 @@ _NAME: Final = re.compile("[0-9a-f]{64}", re.ASCII)
 _MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,100}/[\w.+-]{1,100}(?:; ?charset=[\w-]{1,40})?", re.ASCII)
 _JSON_TYPES: Final = ("application/json", "application/x-www-form-urlencoded")
 """The media types that are read as JSON. The second is curl's default."""
+_OVERLAP_BYTES: Final = 4096  # A credential can span two chunks.
 _TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
 
 
@@ -226,11 +227,12 @@ async def _download(call: Call, format: DownloadFormat) -> AnyReply:
     if call.request.method == "HEAD" and form == "json":
         return Reply(b"", content_type="application/json")
     headers = b""
-    chunks = _decrypted_chunks(
-        call, payloads.read(bytes.fromhex(name), tenant), is_whole=format in ("text", "bytes")
-    )
-    if is_text:
-        chunks = _masked_text(call, chunks, is_whole=format == "text")
+
+    def read() -> AsyncIterator[bytes]:
+        stored = payloads.read(bytes.fromhex(name), tenant)
+        return _decrypted_chunks(call, stored, is_whole=format in ("text", "bytes"))
+
+    chunks = _masked_text(call, read, is_whole=format == "text") if is_text else read()
     if form == "bytes" and format == "plain":  # A masked file is a string.
         begin = await anext(chunks, b"\xc0")
         chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
@@ -271,15 +273,25 @@ async def _decrypted_chunks(
         yield value[at : at + CHUNK_BYTES]
 
 
-async def _masked_text(call: Call, chunks: AsyncIterator[bytes], *, is_whole: bool) -> AsyncIterator[bytes]:
-    """Yield the chunks of an encoded string, or the mask if it is a single chunk that contains a credential."""
-    first = await anext(chunks, b"")
+async def _masked_text(
+    call: Call, read: Callable[[], AsyncIterator[bytes]], *, is_whole: bool
+) -> AsyncIterator[bytes]:
+    """Yield the chunks of an encoded string, or the mask if it contains a credential. A long string is read twice."""
+    first, last = b"", b""
+    async for chunk in read():
+        piece = last + chunk
+        if last or len(chunk) == CHUNK_BYTES:
+            piece = text_header(len(piece)) + piece
+        if await call.node.opening.mask_credentials([piece], callers_tenant()) != [piece]:
+            if is_whole:
+                raise Forbidden(f"this request needs a value that is masked for you: {CREDENTIAL_MASK}")
+            yield ENCODED_MASK
+            return
+        first, last = first or chunk, chunk[-_OVERLAP_BYTES:]
     if len(first) < CHUNK_BYTES:
-        [visible] = await call.node.opening.mask_credentials([first], callers_tenant())
-        if is_whole and visible == ENCODED_MASK != first:
-            raise Forbidden(f"this request needs a value that is masked for you: {CREDENTIAL_MASK}")
-        first = visible
-    async for chunk in _prepend(first, chunks):
+        yield first
+        return
+    async for chunk in read():
         yield chunk
 
 

@@ -148,6 +148,7 @@ class GetDelivery(Query[Value], frozen=True, tag=11):
 
     method = "engine.schedules"
     allowed_callers = "any node"
+    is_whole = True  # The content goes to steps, so nothing in it may be masked.
     tenant: str
     name: str
     id: str

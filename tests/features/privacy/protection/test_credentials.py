@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from node.features.debugging.bundles.format.file import unpack_bundle
+from node.values.references import CHUNK_BYTES
 from tests.features.executions.forks.world import calc, flow, step
 from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node
@@ -168,14 +169,28 @@ def test_dead_letters_facts_and_downloads_are_masked(node: EmbeddedNode) -> None
     assert (viewer("GET", path)["access_token"], node.request("GET", path)["access_token"]) == (MASK, TOKEN)
 
 
+def test_a_token_is_masked_in_the_download_of_a_long_text(node: EmbeddedNode) -> None:
+    padding, viewer = "." * (CHUNK_BYTES - 12), person(node, "viewer")
+    texts = [f"{padding}access_token={TOKEN}", padding * 2]
+    paths = ["/v1/payloads/" + node.request("PUT", "/v1/payloads", text)["payload"] for text in texts]
+    assert [viewer("GET", f"{path}?format=json") for path in paths] == [MASK, texts[1]]
+    assert [node.request("GET", f"{path}?format=json") for path in paths] == texts
+
+
 def test_the_credentials_of_a_webhook_request_reach_only_the_steps(node: EmbeddedNode) -> None:
     steps = [calc("key", "inputs.request.query.api_key"), calc("all", "inputs.request")]
     headers = {"X-Auth-Key": "third-secret", "Idempotency-Key": "order-0123456789abcdefghij"}
+    body = {"link": f"https://h/v1/links/0001a2a829a902a0/boss/e30.{'5a' * 16}"}
+    headers["Content-Type"] = "application/json"
     with node.client() as admin, client_of(node, "operator") as operator:
         admin.register_workflow(flow(steps), workflow_id="hook")
         url = admin.webhooks.put("hook", {"workflow": "hook"}).url
         with urlopen(
-            Request(f"{node.address}{url}?api_key=first-secret&token=t2&page=7", b"{}", headers)
+            Request(
+                f"{node.address}{url}?api_key=first-secret&token=t2&page=7",
+                json.dumps(body).encode(),
+                headers,
+            )
         ) as response:
             id = json.load(response)["execution_id"]
         assert admin.wait(id).node_results["key"] == "first-secret"
@@ -192,6 +207,7 @@ def test_the_credentials_of_a_webhook_request_reach_only_the_steps(node: Embedde
         person(node, "operator")("POST", path, {})
         again = admin.list(workflow="hook").executions[0].id
         assert (again != id, admin.wait(again).node_results["key"]) == (True, "first-secret")
+        assert (seen["body"], admin.get(again).final_output["body"]) == ({"link": MASK}, body)
         with pytest.raises(ApiError) as refused:
             operator.run(workflow_id="hook", inputs={"request": seen})
         assert refused.value.status == 422
