@@ -30,7 +30,7 @@ class ResourceOwners:
     @classmethod
     async def load(cls, client: Client, options: FolderSyncOptions) -> ResourceOwners:
         try:
-            pages = iterate_pages(lambda limit, cursor: client.projects.resources(limit=500, cursor=cursor))
+            pages = iterate_pages(client.projects.resources)
             return cls(options, [each async for each in pages])
         except ApiError as refusal:
             if refusal.code not in ("no_such_route", "conflict"):  # The node or the feature level is too old.
