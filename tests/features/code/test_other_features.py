@@ -305,7 +305,7 @@ def bank(node, tmp_path_factory):
     with node.client() as client:
         client.packages.add(sorted(wheels_of("sqlite", folder).iterdir()))
         deploy(client, BANK.replace("DATA_DIR", repr(str(node.data_dir))), module="bank")
-        client.set_secret("key", "open-sesame")
+        client.set_secret("key", "open-sesame-0123456")
         client.connections.set("bank", {"token": "a-long-bank-token"}, type="bank")
         client.connections.set("db", {"path": str(folder / "a.db"), "mode": "create"}, type="sqlite")
         client.connections.allow("db", str(folder))
@@ -320,7 +320,7 @@ def test_a_function_calls_steps_with_connections_and_never_receives_their_secret
 def test_only_a_constant_argument_can_name_a_secret(bank):
     with ledger() as sink:
         bank.run(workflow_id="pay", inputs={"url": sink.url("pay"), "note": "{{ secrets.key }}"})
-    assert [each.body for each in sink.attempts] == [{"key": "open-sesame", "note": "{{ secrets.key }}"}]
+    assert [each.body for each in sink.attempts] == [{"key": "open-sesame-0123456", "note": "{{ secrets.key }}"}]
 
 
 @needs_sandbox

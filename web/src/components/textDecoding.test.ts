@@ -11,7 +11,8 @@ const utf16 = (text: string, isBig: boolean) => {
 
 test("a text is the same in UTF-8, and in UTF-16 with a byte-order mark", () => {
   const utf8 = new TextEncoder().encode(TEXT)
-  for (const bytes of [utf8, new Uint8Array([0xef, 0xbb, 0xbf, ...utf8])]) expect(decodeText(bytes)).toBe(TEXT)
+  for (const bytes of [utf8, new Uint8Array([0xef, 0xbb, 0xbf, ...utf8])])
+    expect(decodeText(bytes)).toBe(TEXT)
   for (const isBig of [false, true]) expect(decodeText(utf16(`\ufeff${TEXT}`, isBig))).toBe(TEXT)
 })
 

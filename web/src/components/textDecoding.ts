@@ -21,6 +21,8 @@ export function tryDecodeText(bytes: Uint8Array): string | undefined {
 export function decodeText(bytes: Uint8Array): string {
   const text = tryDecodeText(bytes)
   if (text === undefined)
-    throw new Error("it is not UTF-8 text. Save it as UTF-8, or use an input of type bytes for a binary file.")
+    throw new Error(
+      "it is not UTF-8 text. Save it as UTF-8, or use an input of type bytes for a binary file.",
+    )
   return text
 }

@@ -75,9 +75,7 @@ export function TextArea(props: TextAreaProps) {
         )
       else {
         setBusy(`Uploading ${file.name}…`)
-        const value = found
-          ? { ...(await upload(new Blob([found], { type }))) }
-          : await fileToValue(file)
+        const value = found ? { ...(await upload(new Blob([found], { type }))) } : await fileToValue(file)
         latest.current?.(value)
         setStored(`${file.name}, ${bytes(file.size)}`)
       }
