@@ -256,9 +256,10 @@ def _make_link_function(links: LinkSigner, loaded: LoadedPlan, task: Task) -> Si
     def link(name: str, to: str = "", /) -> str:
         approvals, step = loaded.linked_approvals, loaded.plan.segments[task.segment].steps[0]
         if approvals is None:
-            return links.url(name, LinkClaims(to))
+            return links.url(name, LinkClaims(to, iteration=task.path))
         if (approval := approvals.by_name.get(name)) is None:
-            claims = LinkClaims(to, round=approvals.round_of(name, step, task.path))
+            at = approvals.round_of(name, step, task.path)
+            claims = LinkClaims(to, round=at) if at else LinkClaims(to, iteration=task.path)
         else:
             name, claims = approval.id, LinkClaims(to, task.path[: approvals.depth(approval, step)])
         if loaded.plan.code_step is not None and (claims.path or claims.round):
