@@ -46,6 +46,19 @@ def test_every_way_to_start_gives_the_same_digest(admin, field, key):
     assert admin.run(flow(call, **PERSONAL), inputs)["error"]["code"] == "key_in_use"
 
 
+def test_a_child_fails_if_its_limit_has_no_key_but_not_if_the_key_is_empty(admin):
+    limit = {"max": 1, "key": "inputs.note.shop", "scope": "workflow"}
+    admin.register("limited", flow(ECHO, policy={"concurrency": limit}, **PERSONAL))
+
+    def run(note):
+        inputs = {"email": "{{ inputs.email }}", "note": note}
+        call = step("s", "sub_workflow", workflow_id="limited", inputs=inputs)
+        return admin.run(flow(call, **PERSONAL), {"email": "e@example.org"})
+
+    assert run({"shop": ""})["status"] == "completed"
+    assert run({})["error"]["code"] == "inputs_invalid"
+
+
 def test_a_key_stays_in_use_when_its_workflow_gains_or_loses_its_classification(admin):
     plain = flow(WAIT, policy={"key": "inputs.email"})
     for id, versions in {"gains": (plain, plain | PERSONAL), "loses": (plain | PERSONAL, plain)}.items():
