@@ -211,16 +211,16 @@ def test_a_connection_follows_its_secret_and_the_rules_for_it(node: EmbeddedNode
         write({"thaiyyal.toml": api_connection(service.url, service.place)})
         ok(node.cli("apply"))
         assert error_code() == "secret_missing"
-        for value in ("first-value", "second-value"):
+        for value in ("the-first-long-value", "the-second-long-value"):
             client.set_secret("TOKEN", value)
             client.run(flow("http", client="api", url="/"))
-        assert service.logins == ["Bearer first-value", "Bearer second-value"]
+        assert service.logins == ["Bearer the-first-long-value", "Bearer the-second-long-value"]
 
         client.connections.set("api", {"token": "literal-value"})
         assert client.connections.test("api").ok
         ok(node.cli("apply"))
         assert client.connections.test("api").ok
-        assert service.logins[2:] == ["Bearer literal-value", "Bearer second-value"]
+        assert service.logins[2:] == ["Bearer literal-value", "Bearer the-second-long-value"]
 
         author = client.access.create_token("ci", role="author").text
         client.access.put_rules(

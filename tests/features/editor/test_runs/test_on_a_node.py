@@ -374,18 +374,18 @@ def test_a_signed_link_is_not_reused_when_its_approval_runs_again(bench: EditorC
 def test_a_test_run_has_real_secrets_and_links_and_a_reminder_uses_example_data(
     bench: EditorClient, sink: Ledger
 ) -> None:
-    bench.node.request("PUT", "/v1/secrets/KEY", {"value": "very-secret"})
+    bench.node.request("PUT", "/v1/secrets/KEY", {"value": "very-secret-and-long"})
     body = {"key": "{{ secrets.KEY }}", "kind": "{{ input.kind }}", "link": "{{ link('boss') }}"}
     boss = ("approval", {"remind": "1h", "link": True})
     flow = build_workflow(
         {"boss": boss, "nag": post(sink.url("nag?key={{ secrets.KEY }}"), body)}, "boss.remind>nag"
     )
-    assert "very-secret" not in json.dumps([bench.trial(flow, "nag"), bench.look(flow, "nag")])
+    assert "very-secret-and-long" not in json.dumps([bench.trial(flow, "nag"), bench.look(flow, "nag")])
     for up_to in (False, True):
         tried = bench.trial(flow, "nag", send=["nag"], up_to=up_to)
         assert (tried["status"], list(tried["results"])) == ("completed", ["nag"]), tried
     assert [(each.body["key"], each.body["kind"]) for each in sink.attempts] == [
-        ("very-secret", "reminded")
+        ("very-secret-and-long", "reminded")
     ] * 2
 
 
