@@ -275,9 +275,9 @@ def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_sec
             "path": "/v1/orders/7",
         }
         assert echo.logins[-1] == f"Bearer {{{{ token }}}} number {number}"
-    client.connections.set("api", {"token": None, "user": "me", "password": "a:b%41"})
+    client.connections.set("api", {"token": None, "user": "me", "password": "a:b%41-long"})
     assert run(voter, "fetch")["final_output"]["login"] == "Basic [secret api.login]"
-    assert echo.logins[-1] == "Basic bWU6YTpiJTQx"
+    assert echo.logins[-1] == "Basic bWU6YTpiJTQxLWxvbmc="
     with pytest.raises(ApiError, check=transcribed("fetch")):
         client.connections.remove("api")
     client.connections.remove("api", force=True)
@@ -285,7 +285,7 @@ def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_sec
 
 
 def test_an_allowlist_entry_applies_only_to_the_connections_own_host_and_steps(voter, client, echo):
-    save_connection(client, "own", echo, token="own-token")
+    save_connection(client, "own", echo, token="a-token-of-its-own")
     with echoing() as other:
         client.connections.allow("own", other.place)
         assert not run(voter, "on", on_worker("http", client="own", url="/", query={"to": "/v1/b"}))["error"]
