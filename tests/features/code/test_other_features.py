@@ -320,7 +320,9 @@ def test_a_function_calls_steps_with_connections_and_never_receives_their_secret
 def test_only_a_constant_argument_can_name_a_secret(bank):
     with ledger() as sink:
         bank.run(workflow_id="pay", inputs={"url": sink.url("pay"), "note": "{{ secrets.key }}"})
-    assert [each.body for each in sink.attempts] == [{"key": "open-sesame-0123456", "note": "{{ secrets.key }}"}]
+    assert [each.body for each in sink.attempts] == [
+        {"key": "open-sesame-0123456", "note": "{{ secrets.key }}"}
+    ]
 
 
 @needs_sandbox
