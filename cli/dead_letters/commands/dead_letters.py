@@ -27,7 +27,7 @@ from cli.common.options import (
     yes_option,
 )
 from cli.common.read_options import why_option
-from cli.executions.batch_changes import change_each, report_unchanged
+from cli.executions.batch_changes import change_each, report_unchanged, with_retry_consent
 from cli.executions.write_advice import write_lines
 from cli.ui.output import (
     age_text,
@@ -298,6 +298,7 @@ def redrive_command(
     confirm that it is sent again, or pass --resend-unknown.
 
     With --input, the key is always new. If a write may then take effect twice, you must confirm that, or pass --yes.
+    The same applies if a fork of the step's child has already made the write.
 
     \b
     Example:
@@ -310,16 +311,14 @@ def redrive_command(
         options["input"] = json_value(edited, "--input")
     _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
 
-    def send(is_confirmed: bool) -> None:
-        given = {**options, "resend_unknown" if edited is None else "repeat_writes": is_confirmed}
+    def send(**consents: bool) -> None:
+        given = {**options, **consents}
         _change_each(
             addresses, letter_ids, lambda client, id: client.dead_letters.redrive(id, **given), as_json
         )
 
-    if edited is not None:
-        with_consent(send, yes)
-    elif letter_ids:
-        with_consent(send, resend_unknown, flag=RESEND_UNKNOWN)
+    if letter_ids:
+        with_retry_consent(send, resend_unknown=resend_unknown and edited is None, repeat_writes=yes)
     else:
         _change_all(
             addresses,

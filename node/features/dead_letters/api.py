@@ -238,9 +238,9 @@ async def redrive(call: Call, body: RedriveBody) -> AnyReply:
     """Run the step again, optionally with an edited input.
 
     A write that is in doubt keeps its idempotency key, and needs `resend_unknown` unless it is repeatable. An edited
-    input gets a new key, and needs `repeat_writes` if a write may have taken effect. Without them, the response is 409
-    with the code `consent_required`. It is also 409 if the input cannot be edited, or if a loop could repeat its
-    writes.
+    input gets a new key, and needs `repeat_writes` if a write may have taken effect. So does a child whose fork has
+    made its write. Without them, the response is 409 with the code `consent_required`. It is also 409 if the input
+    cannot be edited, or if a loop could repeat its writes.
     """
     value = None if body.input is UNSET else encode_raw_json(bytes(body.input), "input")
     view = await change_one(

@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.api.shared.writes.repeated import check_edited_input
+from node.api.shared.writes.repeated import RetryCheck, check_edited_input
 from node.api.shared.writes.report import report_writes
-from node.api.shared.writes.resent import InDoubtCheck
 from node.caller import masked_reads
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
 from node.coordinator.interface.commands import CHANGED, Wrapped, as_intervention
@@ -203,8 +202,8 @@ class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
             if isinstance(step, int) and step >= 0:
                 value = await leader.replacements.prepare_replacement_result(x, program, step, value)
         if self.action == "redrive" and value is None:
-            if not self.resend_unknown:
-                await InDoubtCheck(leader).redrive([dead_letter])
+            check = RetryCheck(leader, resend_unknown=self.resend_unknown, repeat_writes=self.repeat_writes)
+            await check.redrive([dead_letter])
             await leader.commands.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
             return
         leader.authorizer.check_intervention(dead_letter.workflow_id)
@@ -283,8 +282,9 @@ class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41
             if len(chosen) >= min(self.count_max, CHUNK_SIZE):
                 after = dead_letter.number
                 break
-        if self.action == "redrive" and not self.resend_unknown:
-            await InDoubtCheck(leader).redrive(await self._to_check(leader, chosen))
+        if self.action == "redrive":
+            check = RetryCheck(leader, resend_unknown=self.resend_unknown, repeat_writes=None)
+            await check.redrive(await self._to_check(leader, chosen))
         done = 0
         for start in range(0, len(chosen), _CHANGED_PER_COMMAND):
             batch = chosen[start : start + _CHANGED_PER_COMMAND]

@@ -332,3 +332,14 @@ def test_a_call_is_sent_again_only_with_consent_or_if_it_is_repeatable(client):
         assert "execution_retried" in [each.type for each in client.history(ended(client, id).id)]
     with pytest.raises(ApiError, match="consent_required"):  # A new key defeats the service's deduplication.
         client.fork(safe.id, "send_safely")
+
+
+def test_a_second_fork_needs_consent_only_for_a_call_that_the_first_has_made_itself(client):
+    id = client.run(workflow_id="order", inputs={"items": ["tea"]}).id
+    mailed = events(client, id, "step_completed", "mail")[0].seq
+    first = ended(client, client.fork(id, at=mailed).id)
+    assert ended(client, client.fork(id, at=mailed).id).final_output == first.final_output
+    assert ended(client, client.fork(first.id, at=client.history(first.id)[-1].seq).id).status == "completed"
+    again = forked(client, id, "mail").id
+    assert "mail[2]" in refusal(client, first.id, "mail")
+    assert f"mail[2] in fork {again}" in "\n".join(client.fork(id, "mail", dry_run=True).lines)

@@ -3,4 +3,5 @@
 - `report.py` lists in-doubt writes, and the writes that a retry would send.
 - `resent.py` checks retries and redrives, which keep their idempotency keys.
 - `repeated.py` checks forks, resent deliveries and edited inputs, which get new keys, and a retry after a fork.
+- `sent.py` finds the writes that an execution, its children and its forks may have sent.
 """

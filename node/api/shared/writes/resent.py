@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 NAMES_MAX: Final = 8
 """The number of writes that a refusal names."""
-_CHECKED_AT_ONCE: Final = 1000  # Dead letters that are checked before yielding to the event loop.
+CHECKED_AT_ONCE: Final = 1000  # Dead letters that are checked before yielding to the event loop.
 
 
 class InDoubtCheck:
@@ -55,7 +55,7 @@ class InDoubtCheck:
                 writes.append(write)
             if len(names) > NAMES_MAX:
                 break
-            if count % _CHECKED_AT_ONCE == 0:
+            if count % CHECKED_AT_ONCE == 0:
                 await asyncio.sleep(0)
         if writes:
             raise _refusal(names, writes)

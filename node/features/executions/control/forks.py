@@ -6,14 +6,17 @@ starts from an event, or the workflow is code, a `ForkPlanner` computes it from 
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, NamedTuple
+from weakref import WeakValueDictionary
 
 import msgspec
 from msgspec.structs import replace
 
 from node.api.shared.function_replays import DATA_ERASED, FunctionReplayer
-from node.api.shared.writes.repeated import check_fork
+from node.api.shared.writes.repeated import check_fork, with_writes_of_relatives
 from node.api.shared.writes.report import report_writes, with_steps_in_doubt
 from node.authorization.permissions import Permission
 from node.caller import current_caller
@@ -85,9 +88,26 @@ class _Prepared(NamedTuple):
     compiled: CompiledDefinition | None
 
 
+class _OriginLocks:
+    """Runs the forks of one execution in turn, so that the consent check of each sees the earlier ones."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def of(self, id: str) -> asyncio.Lock:
+        """Return the lock of an execution, which exists for as long as a request uses it."""
+        return self._locks.setdefault(id, asyncio.Lock())
+
+
 async def fork(coordinator: Coordinator, id: str, operation: ForkOperation, key: str) -> ExecutionView:
     """Fork an execution, and return the view of the fork. Repeating it with the same key has no effect."""
-    await coordinator.executions.live_or_ended(id)  # Raises NotFound unless the caller can see it.
+    _, plan = await coordinator.executions.live_or_ended(id)  # Raises NotFound unless the caller can see it.
+    is_checked = not operation.repeat_writes and any(Program(plan).has_effects)
+    async with coordinator.singleton(_OriginLocks).of(id) if is_checked else nullcontext():
+        return await _create(coordinator, id, operation, key)
+
+
+async def _create(coordinator: Coordinator, id: str, operation: ForkOperation, key: str) -> ExecutionView:
     state = coordinator.replica.state
     if (existing := await _existing_fork(coordinator, operation.id)) is not None:
         return existing
@@ -182,6 +202,7 @@ async def forecast(coordinator: Coordinator, id: str, operation: ForkOperation) 
         found = made.forecast
     else:
         found = await _planner(coordinator).forecast(coordinator, id, x, list(operation.results))
+    found = await with_writes_of_relatives(coordinator, found, x, Program(plan))
     return with_steps_in_doubt(found, await report_writes(coordinator, origin, Program(own_plan)))
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.api.shared.writes.repeated import RetryCheck
-from node.api.shared.writes.resent import InDoubtCheck
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.interface.views import (
     ExecutionExplanation,
@@ -94,8 +93,8 @@ async def operate(
     if isinstance(operation, ForkOperation):
         return await fork(leader, execution_id, operation, key)
     check = None
-    if isinstance(operation, ResumeOperation) and not operation.resend_unknown:
-        check = InDoubtCheck(leader)
+    if isinstance(operation, ResumeOperation):
+        check = RetryCheck(leader, resend_unknown=operation.resend_unknown, repeat_writes=None)
     elif isinstance(operation, RetryOperation | SkipOperation):
         check = RetryCheck(
             leader,

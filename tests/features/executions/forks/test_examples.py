@@ -45,7 +45,7 @@ def test_a_fork_ends_like_its_origin_and_sends_the_requests_that_the_dry_run_lis
         forecast = five.node.request(
             "POST", f"/v1/executions/{id}/fork", {"at": event["seq"], "dry_run": True}
         )
-        fork = drive_to_completion(client, client.fork(id, at=event["seq"]).id)
+        fork = drive_to_completion(client, client.fork(id, at=event["seq"], repeat_writes=True).id)
 
         assert (fork.status, without_ids(fork.final_output)) == (
             "completed",

@@ -9,7 +9,7 @@ from node.coordinator.state.executions.execution import Execution, encode_execut
 from node.coordinator.state.feature_levels import LEVEL
 from node.language.messages import SegmentResult, StepError
 from tests.unit.coordinator.executions.test_long_loops import DEAD_LETTER_POLICY, key_of
-from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying
+from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying, spawns, with_error_edges
 
 
 def test_a_write_keeps_its_key_when_it_was_redriven_and_did_not_run_again() -> None:
@@ -106,3 +106,15 @@ def test_a_later_refusal_in_the_same_run_does_not_change_the_key() -> None:
     m.report(x, 0, raised(False))
     retry(m, x)
     assert key_of(m, 0, ()) == "x:s0"
+
+
+def test_a_loop_retains_no_key_for_a_failure_that_its_body_handles() -> None:
+    segments = [Seg(body=1), Seg(scope=1, effect="write"), Seg(scope=1, after=[(1, "if")])]
+    plan = with_error_edges(make_plan(segments), 1, [0])
+    m = Machine(plan)
+    m.do(c.RaiseLevel(LEVEL))
+    x = m.start(plan)
+    m.report(x, 0, spawns(plan, 0, [b"\x01"] * 2))
+    error = StepError("mine", "no", "s1", type="StepFailed")
+    m.report(x, 1, SegmentResult({}, (), None, {}, error), path=(0,))
+    assert (m.attempt(x, 2, (0,)).segment, x.retry_state) == (2, None)
