@@ -38,7 +38,7 @@ from node.features.triggers.definition import definition_of, with_interval_start
 from node.features.triggers.input_mapping import find_mapping_problems
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import check_has_future_time
-from node.features.triggers.run_requests import render_inputs, schedule_variables
+from node.features.triggers.run_requests import reads_since, render_inputs, schedule_variables
 from node.features.triggers.webhooks.definition import from_schedule
 from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
@@ -105,7 +105,7 @@ class _ProjectPlanner:
         plan.surplus += packages.cleanup
         if self._spare:
             plan.notes.append(
-                f"these have no file, and stay active: {abbreviate_list(self._spare)}; --prune deletes them"
+                f"these have no file, and stay on the cluster: {abbreviate_list(self._spare)}; --prune deletes them"
             )
         return plan
 
@@ -298,8 +298,7 @@ class _ProjectPlanner:
             return
         existing = {each.name: each async for each in iterate_pages(self._client.schedules.list)}
         for name in self._without_file(existing):
-            kind = "webhook" if "hook" in existing[name].definition["when"] else "schedule"
-            self._plan_deletion(kind, name, partial(self._delete_schedule, name))
+            self._plan_deletion(_kind_of(existing[name]), name, partial(self._delete_schedule, name))
         after = {name: file.content.definition.body.after for name, file in files.items()}
         while True:
             try:
@@ -345,8 +344,7 @@ class _ProjectPlanner:
             return
         wanted = _stored_definition(file, old)
         for other in self._without_file(existing) if old is None else ():
-            if not (twin := existing[other]).paused and twin.definition == _stored_definition(file, twin):
-                self._plan_twin(item, other, body.workflow, existing)
+            self._plan_rename(item, file, existing[other], existing)
         package = subscription and await self._packages.description_for("triggers", subscription.type)
         has_new_code = bool(
             old
@@ -374,20 +372,47 @@ class _ProjectPlanner:
         if not self._reject(item.title, [file.describe(*each) for each in problems]):
             self._plan.after.append(item)
 
-    def _plan_twin(
-        self, item: ResourceItem, twin: str, workflow: str, existing: Mapping[str, Schedule]
+    def _plan_rename(
+        self,
+        item: ResourceItem,
+        file: ResourceFile[ScheduleContent],
+        old: Schedule,
+        existing: Mapping[str, Schedule],
     ) -> None:
-        """Prevent double runs by a new schedule and its `twin`, which has the same definition and no file."""
-        deleted = next((each for each in self._plan.surplus if each.resource == ("schedule", twin)), None)
-        if deleted and not any(twin in each.definition.get("after", ()) for each in existing.values()):
-            item.replaces = deleted.title
+        """Prevent double runs and lost state, if the new trigger of `file` may be the file-less `old` one, renamed."""
+        workflow, kind = file.content.definition.body.workflow, _kind_of(old)
+        is_twin = old.definition == _stored_definition(file, old)
+        is_successor = (
+            old.name in self._owners.own("schedule")
+            and old.definition["workflow"] == workflow
+            and _source_of(old.definition["when"]) == _source_of(file.content.body["when"])
+        )
+        lost = _state_of(old)
+        if not is_twin and not (is_successor and lost):
             return
-        text = f"the schedule {twin} has the same definition and no file, so {workflow} would run twice. "
-        if owner := self._owners.other_owner("schedule", twin):
-            item.needs_force.append(f"{text}It belongs to the project {owner}")
-        else:
+        if owner := self._owners.other_owner("schedule", old.name):
+            if not old.paused:
+                item.needs_force.append(
+                    f"the {kind} {old.name} has the same definition and no file, so {workflow} would run twice. "
+                    f"It belongs to the project {owner}"
+                )
+            return
+        deleted = next((each for each in self._plan.surplus if each.resource == ("schedule", old.name)), None)
+        if deleted and not any(old.name in each.definition.get("after", ()) for each in existing.values()):
+            item.replaces = deleted.title
+        elif is_twin and not old.paused:
             item.needs_force.append(
-                f"{text}If you renamed the file, first run: thaiyyal-node schedules delete {twin}"
+                f"the {kind} {old.name} has the same definition and no file, so {workflow} would run twice"
+                + (
+                    ""
+                    if lost
+                    else f". If you renamed the file, first run: thaiyyal-node {kind}s delete {old.name}"
+                )
+            )
+        if lost:
+            item.needs_force.append(
+                f"it looks like the {kind} {old.name}, which has no file, but a new {kind} does not inherit "
+                f"{' or '.join(lost)}. To retain that, name the file {old.name}{file.path.suffix} again"
             )
 
     def _unknown_workflow(self, key: str, id: str) -> Iterator[tuple[str, str]]:
@@ -580,6 +605,28 @@ def _stored_definition(file: ResourceFile[ScheduleContent], old: Schedule | None
     if "inputs" in file.content.body:
         definition["inputs"] = file.content.body["inputs"]
     return definition
+
+
+def _kind_of(schedule: Schedule) -> str:
+    return "webhook" if "hook" in schedule.definition["when"] else "schedule"
+
+
+def _source_of(when: Mapping[str, Any]) -> str:
+    """Return what starts a trigger: `hook`, `event`, the type of a message trigger, or "" for scheduled times."""
+    return next((key for key in when if key in ("hook", "event") or "." in key), "")
+
+
+def _state_of(schedule: Schedule) -> list[str]:
+    """Describe the state that the cluster stores under a trigger's name."""
+    source = _source_of(schedule.definition["when"])
+    found = {
+        "its pause": schedule.paused is not None,
+        "its progress of `schedule.since`": reads_since(codec.encode(schedule.definition.get("inputs"))),
+        "its URL": source == "hook",
+        "the IDs that detect repeated deliveries": source in ("hook", "event"),
+        "its read positions": schedule.trigger is not None,
+    }
+    return [text for text, is_stored in found.items() if is_stored]
 
 
 def _by_closure(calendar: Mapping[str, Any]) -> dict[str, Any]:

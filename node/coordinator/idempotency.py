@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -15,6 +16,8 @@ import msgspec
 from node.coordinator.engine import StartRequest
 
 _QUOTED: Final = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"(/[0-9]+)?', re.ASCII)
+_CONTENT_PREFIX: Final = b"content:"
+_CONTENT_HEAD_BYTES: Final = len(_CONTENT_PREFIX) + 4  # The prefix, and a fingerprint of the hash function.
 
 
 def plain_key(key: str) -> str:
@@ -33,6 +36,26 @@ def digest_by_name(request: StartRequest, inputs: bytes | None) -> bytes:
     """
     name = msgspec.msgpack.encode((request.workflow_id, request.version))
     return hashlib.sha256(name + (inputs or b"") + encoded_options(request)).digest()[:16]
+
+
+def content_digest(content: bytes, hash_function: Callable[[bytes], bytes]) -> bytes:
+    """Return a `StartRequest.digest` that covers only a sender's content, and not the workflow that it starts."""
+    return _CONTENT_PREFIX + hash_function(b"")[:4] + hash_function(content)[:16]
+
+
+def is_content_digest(digest: bytes) -> bool:
+    """Return whether `content_digest` has computed a digest."""
+    return digest.startswith(_CONTENT_PREFIX)
+
+
+def accepts_digest(request: StartRequest, stored: bytes) -> bool:
+    """Return whether a request repeats the one with the `stored` digest, even if its own digest differs.
+
+    Content that was hashed in another way cannot be compared. It counts as equal, so that a retry is never refused.
+    """
+    if is_content_digest(request.digest):
+        return stored[:_CONTENT_HEAD_BYTES] != request.digest[:_CONTENT_HEAD_BYTES]
+    return stored in request.known_as
 
 
 def encoded_options(request: StartRequest) -> bytes:

@@ -554,7 +554,7 @@ def run_command(
 @command.command("delete")
 @name_argument
 @click.option(
-    "--force", is_flag=True, help="Delete it even if acknowledged deliveries or events are still queued."
+    "--force", is_flag=True, help="Delete it even if deliveries, events or periods are unprocessed."
 )
 @change_request_options
 @node_option
@@ -563,7 +563,7 @@ def delete_command(name: str, force: bool, addresses: list[str], as_json: bool) 
     """Delete a schedule and its log.
 
     Running executions continue. Queued runs are cancelled, unless they carry a trigger's message. A schedule
-    with queued deliveries or events needs --force.
+    with queued deliveries or events, or with an unprocessed period of `schedule.since`, needs --force.
 
     \b
     Example:

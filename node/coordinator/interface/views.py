@@ -27,7 +27,7 @@ from node.coordinator.engine import (
     is_test_run,
     usage_object,
 )
-from node.coordinator.idempotency import digest_by_name
+from node.coordinator.idempotency import content_digest, is_content_digest
 from node.coordinator.operations import (
     BreakerView,
     ExecutionExplanation,

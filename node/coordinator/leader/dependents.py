@@ -74,7 +74,7 @@ class DependentFinder:
         self._callers = callers
 
     async def check_unused(
-        self, tenant: str, kind: str, name: str, *, force: bool = False, advice: str = ""
+        self, tenant: str, kind: str, name: str, *, force: bool = False, advice: str = "", noun: str = ""
     ) -> None:
         """Raise `Conflict` if the resource has dependents. With `force`, only those that require it count."""
         await self._commands.read_barrier()
@@ -91,7 +91,9 @@ class DependentFinder:
             advice = "Change or delete them first"
             advice += ", and let the executions end" * any(each.kind == "execution" for each in found)
             advice += ". To delete it anyway, use --force (`force=true`)" * dependents.can_force
-        raise Conflict(f"the {kind} {name} is in use. Its dependents: {dependents.describe()}. {advice}")
+        raise Conflict(
+            f"the {noun or kind} {name} is in use. Its dependents: {dependents.describe()}. {advice}"
+        )
 
     def check_id_is_free(self, tenant: str, workflow_id: str) -> None:
         """Raise `Conflict` if a new workflow would be started by the triggers of a deleted one with the same ID."""

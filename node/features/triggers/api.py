@@ -269,9 +269,9 @@ async def rotate_webhook_url(call: Call) -> ScheduleResponse:
 async def delete_schedule(
     call: Call,
     *,
-    force: Annotated[BooleanFlag, Doc("Delete it even if acknowledged deliveries are still queued.")] = False,
+    force: Annotated[BooleanFlag, Doc("Delete it even if deliveries or periods are unprocessed.")] = False,
 ) -> None:
-    """Delete a schedule that has no queued deliveries or events.
+    """Delete a schedule that has no queued deliveries or events, and no unprocessed period of `schedule.since`.
 
     Started runs continue. Other queued runs are cancelled, except those of message triggers.
     """

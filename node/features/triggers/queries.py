@@ -517,13 +517,13 @@ class DeleteSchedule(Mutation[None], frozen=True, tag=122):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         advice = (
-            "Their deliveries were acknowledged, so the senders will not repeat them. Let them start first, and "
-            "resume the trigger if it is paused. To delete it anyway, use --force (`force=true`)"
+            "Nothing else will process them. Let the trigger run them first, and resume it if it is paused. "
+            "To delete it anyway, use --force (`force=true`)"
         )
         try:
-            get_authorized_schedule(leader, (self.tenant, self.name))
+            noun = "webhook" if get_authorized_schedule(leader, (self.tenant, self.name)).hook else "schedule"
             await leader.dependents.check_unused(
-                self.tenant, "schedule", self.name, force=self.force, advice=advice
+                self.tenant, "schedule", self.name, force=self.force, advice=advice, noun=noun
             )
             protects = not self.force and leader.state.level >= LEVEL_0_24
             await leader.commands.propose(commands.DeleteScheduleCommand(self.tenant, self.name, protects))

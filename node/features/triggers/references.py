@@ -1,4 +1,4 @@
-"""Lists the resources that schedules use, and the acknowledged deliveries that wait for a schedule."""
+"""Lists the resources that schedules use, and the deliveries and periods that wait for a schedule."""
 
 from __future__ import annotations
 
@@ -13,12 +13,15 @@ from node.coordinator.interface.state import Gate, State
 from node.coordinator.interface.tables import Reference
 from node.features.triggers.message_triggers.rows import TRIGGERS
 from node.features.triggers.rows import NAME, SCHEDULE_PROGRESS, Key, Schedule
+from node.features.triggers.run_requests import reads_since
 from node.features.triggers.runs.failure_handler import FAILURE_HANDLER_INPUTS
+from node.features.triggers.runs.periods import owed_periods
 from node.features.triggers.runs.schedule_index import ScheduleIndex
+from node.features.triggers.time_format import time_text
 from node.features.triggers.webhooks.settings import secret_names
 from node.language import codec
 from node.language.versions.calls import SubWorkflowCall
-from node.values.encrypted_format import is_opaque
+from node.values.encrypted_format import ENCRYPTED_MARKER, is_opaque
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
 
@@ -44,6 +47,7 @@ def schedule_references(
                 yield _reference(name, other, schedules[tenant, other])._replace(is_required=True)
             if (row := schedules.get((tenant, name))) is not None:
                 yield from _waiting_deliveries(state, (tenant, name), row)
+                yield from _unprocessed_periods(state, (tenant, name), row)
     elif kind in ("workflow", "calendar", "connection", "secret"):
         for name in schedules.names(tenant):
             row = schedules[tenant, name]
@@ -59,7 +63,7 @@ def schedule_references(
 
 
 def _reference(target: str, name: str, row: Schedule) -> Reference:
-    return Reference(target, "webhook" if row.is_webhook else "schedule", name, row.workflow)
+    return Reference(target, "webhook" if row.hook else "schedule", name, row.workflow)
 
 
 def _calls(state: State, key: Key, row: Schedule, target: str | None) -> Iterator[Reference]:
@@ -75,6 +79,23 @@ def _calls(state: State, key: Key, row: Schedule, target: str | None) -> Iterato
         yield _reference(call.workflow_id, key[1], row)._replace(
             call=call, anonymous=anonymous, is_active_trigger=is_active
         )
+
+
+def _unprocessed_periods(state: State, key: Key, row: Schedule) -> Iterator[Reference]:
+    """Yield the past periods of `schedule.since` that only a later or a queued run of this schedule would cover."""
+    progress = SCHEDULE_PROGRESS.of(state)[key]
+    is_tracked = progress.tracked_from is not None
+    if not (reads_since(row.inputs) or (is_tracked and ENCRYPTED_MARKER in row.inputs)):
+        return
+    periods = list(owed_periods(progress))
+    if not (row.hook or row.event or key in TRIGGERS.of(state)):
+        periods += [
+            (x.starter.since, x.starter.time)
+            for x in state.awake_runs_of(NAME, *key)
+            if x.starter is not None and x.gate != Gate.OPEN and not decided_status(x)
+        ]
+    for since, until in periods:
+        yield Reference(key[1], "unprocessed period", f"{time_text(since)}/{time_text(until)}", row.workflow)
 
 
 def _waiting_deliveries(state: State, key: Key, row: Schedule) -> Iterator[Reference]:

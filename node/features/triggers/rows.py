@@ -91,6 +91,7 @@ class ScheduleProgress(Struct, array_like=True, frozen=True, gc=False):
     tracked_from: float | None = (
         None  # `gaps` is complete after this time. None if no run reads `schedule.since`.
     )
+    backfilled: tuple[Period, ...] = ()  # The periods before `tracked_from` that belong to requested runs.
 
 
 class IncompleteRun(Struct, array_like=True, frozen=True):

@@ -109,7 +109,7 @@ class ScheduleRows(TriggerRows[Key, Schedule], ScheduleIndex):
         """Take the run's period back, so that the next run leaves it out."""
         key = x.tenant, starter.name
         progress = SCHEDULE_PROGRESS.of(t.state).get(key)
-        if progress is not None and progress.gaps:
+        if progress is not None and (progress.gaps or starter.taken):
             save_progress(t, key, retake_period(t.state, progress, starter))
 
     def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:

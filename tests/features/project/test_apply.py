@@ -177,9 +177,11 @@ async def test_a_renamed_schedule_is_not_duplicated(tenant: Tenant, project: Pro
         [problem] = await sync_project(client, project)
         assert (type(problem), "thaiyyal-node schedules delete old" in problem) == (ProblemLine, True)
         await client.schedules.pause("old")
+        [problem] = await sync_project(client, project)
+        assert "does not inherit its pause" in problem
+        await client.schedules.delete("old")
         assert await sync_project(client, project) == ["schedule new: created"]
-        for name in ("old", "new"):
-            await client.schedules.delete(name)
+        await client.schedules.delete("new")
 
 
 @pytest.mark.parametrize(

@@ -157,6 +157,43 @@ def test_prune_replaces_a_schedule_whose_file_was_renamed(tenant: Tenant) -> Non
     assert done.stdout.splitlines()[-2:] == ["schedule old: deleted", "schedule new: created"]
 
 
+@pytest.mark.parametrize(
+    ("kind", "text", "edit", "lost"),
+    [
+        ("schedule", DAILY.format("order"), "", "its pause"),
+        (
+            "schedule",
+            DAILY.format("order") + "inputs: {from: '{{ schedule.since }}'}\n",
+            "",
+            "schedule.since",
+        ),
+        ("schedule", "workflow: order\nwhen: {event: paid}\n", "priority: 3\n", "repeated deliveries"),
+        ("webhook", "workflow: order\n", "", "its URL"),
+        ("webhook", "workflow: order\n", "deduplicate_by: body.id\n", "repeated deliveries"),
+    ],
+)
+def test_renaming_a_trigger_that_has_state_needs_force(
+    tenant: Tenant, kind: str, text: str, edit: str, lost: str
+) -> None:
+    write({f"shop/{kind}s/old.yaml": text})
+    run(tenant, "apply", "shop")
+    if lost == "its pause":
+        tenant.request("POST", "/v1/schedules/old/pause", {})
+    Path(f"shop/{kind}s/old.yaml").unlink()
+    write({f"shop/{kind}s/new.yaml": text + edit})
+    for options in ((), ("--prune",)):
+        assert lost in json.dumps(run(tenant, "apply", "shop", *options, status=1, field="needs_force"))
+    assert list(owners(tenant)) == ["schedule old", "workflow order"]
+    done = run(tenant, "apply", "shop", "--prune", "--force")
+    assert done == {f"{kind} old": "deleted", f"{kind} new": "applied"}
+
+
+def test_a_webhook_of_a_project_is_named_as_a_webhook(tenant: Tenant) -> None:
+    write({"shop/webhooks/paid.yaml": "workflow: order\n"})
+    run(tenant, "apply", "shop")
+    assert "Its dependents: webhook paid" in tenant.cli("workflows", "delete", "order", "--yes").stderr
+
+
 def test_prune_needs_force_for_a_backlog_and_for_a_workflow_that_others_use(tenant: Tenant) -> None:
     write({"shop/webhooks/paid.yaml": "workflow: order\n", "shop/workflows/shared.json": ONE})
     run(tenant, "apply", "shop")

@@ -13,6 +13,7 @@ from node.coordinator.operations import RetryOperation, TerminateOperation
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backfills.queries import PlanBackfill, PutBackfill
+from node.features.triggers.queries import DeleteSchedule
 from node.language import codec
 from tests.features.triggers.rig import WORK, scheduled
 from tests.support.rigs.approvals_rig import approvals_node, request_as
@@ -118,6 +119,65 @@ async def test_a_backfill_and_the_next_run_do_not_share_a_period(tmp_path):
         await finish(c, "22-23")
         assert await backfill("b2", eleven, c.now()) == 0
         assert not running(c)
+
+
+@virtual
+async def test_a_backfill_covers_only_what_backfills_of_other_times_have_left(tmp_path):
+    async def backfill(cron: str, first: int, last: int) -> list[str]:
+        await c.put(when={"cron": cron}, inputs=SINCE)
+        plan = await c.ask(
+            PlanBackfill("default", "s", midnight + first * 3600, midnight + last * 3600, 4, False)
+        )
+        await c.ask(PutBackfill("default", "s", f"b{c.now():.0f}", plan.backfill))
+        await asyncio.sleep(5.0)
+        assert len(running(c)) == plan.backfill.planned
+        return sorted(running(c))
+
+    async with scheduled(tmp_path, behave=stay_running) as c:
+        midnight = c.now() // 86400 * 86400
+        assert await backfill("0 * * * *", 4, 6) == ["03-04", "04-05", "05-06"]
+        await finish(c, "03-04")
+        first = await finish(c, "04-05", fails=True)
+        await finish(c, "05-06")
+        assert await backfill("0 2-22/4 * * *", 6, 10) == ["02-03", "04-05", "06-10"]
+        with pytest.raises(Conflict):
+            await retry(c, first)
+        await finish(c, "02-03")
+        await finish(c, "04-05")
+        await retry(c, await finish(c, "06-10", fails=True))
+        plan = await c.ask(PlanBackfill("default", "s", midnight + 6 * 3600, midnight + 10 * 3600, 4, False))
+        assert plan.backfill.planned == 0
+        await finish(c, "06-10", fails=True)
+        await c.sleep_until("2023-11-15T02:30Z")
+        assert list(running(c)) == ["22-02"]  # A failed backfill of the distant past gets no catch-up run.
+
+
+@pytest.mark.parametrize("cause", ["failure", "pause", "queue"])
+@virtual
+async def test_a_schedule_that_owes_a_period_is_deleted_only_with_force(tmp_path, cause):
+    async with scheduled(tmp_path, behave=stay_running) as c:
+        await c.put(when=HOURLY, inputs=SINCE, concurrency={"on_full": "queue"})
+        await c.sleep_until("2023-11-14T23:30Z")
+        if cause != "queue":
+            await finish(c, "22-23")
+        if cause == "pause":
+            await c.pause()
+        await c.sleep_until("2023-11-15T00:30Z")
+        if cause == "failure":
+            await finish(c, "23-00", fails=True)
+        with pytest.raises(Conflict, match=r"unprocessed period 2023-11-14T23:00\S*/2023-11-15T00:00"):
+            await c.ask(DeleteSchedule("default", "s"))
+        await c.ask(DeleteSchedule("default", "s", force=True))
+
+
+@pytest.mark.parametrize("inputs", [SINCE, SINCE | {"from": "{{ schedule.previous }}"}])
+@virtual
+async def test_a_schedule_that_owes_no_period_is_deleted(tmp_path, inputs):
+    async with scheduled(tmp_path, behave=stay_running) as c:
+        await c.put(when=HOURLY, inputs=inputs)
+        await c.sleep_until("2023-11-14T23:30Z")
+        await finish(c, "22-23", fails=inputs is not SINCE)
+        await c.ask(DeleteSchedule("default", "s"))
 
 
 @virtual

@@ -45,11 +45,25 @@ def test_a_redelivery_with_a_changed_body_is_a_duplicate(
     assert (again["execution_id"], again["repeated"]) == (first["execution_id"], True)
 
 
+@pytest.mark.parametrize("change", ["recreated", "version", "workflow"])
+def test_a_retry_is_a_duplicate_after_the_webhook_has_changed(tenant: Tenant, change: str) -> None:
+    first = send(webhook(tenant), b'{"a": 1}', KEY).json()
+    if change == "recreated":
+        tenant.request("DELETE", "/v1/webhooks/h?force=true")
+    other = {"language": 2, "nodes": [{"id": "b", "type": "number", "data": {"value": 2}}]}
+    tenant.request("POST", "/v1/workflows", {"id": "other", "workflow": other})
+    url = webhook(tenant, **{"version": {"version": 1}, "workflow": {"workflow": "other"}}.get(change, {}))
+    again = send(url, b'{"a": 1}', KEY).json()
+    shown = None if change == "workflow" else first["execution_id"]
+    assert (again.get("execution_id"), again["repeated"]) == (shown, True)
+    assert send(url, b'{"a": 2}', KEY).status == 422
+
+
 def test_a_key_that_was_stored_without_its_content_still_deduplicates(
     tenant: Tenant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = webhook(tenant)
     with monkeypatch.context() as patch:  # Release 0.23.0 stored no digest of the content.
-        patch.setattr(webhook_run, "_content_digest", lambda delivery, token: b"")
+        patch.setattr(webhook_run, "_content_digest", lambda delivery, hasher: b"")
         first = send(url, b"{}", KEY).json()
-    assert send(url, b"{}", KEY).json()["execution_id"] == first["execution_id"]
+    assert send(webhook(tenant, version=1), b"{}", KEY).json()["execution_id"] == first["execution_id"]

@@ -13,7 +13,13 @@ from msgspec.structs import replace
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.idempotency import digest_by_name, encoded_options, plain_key
+from node.coordinator.idempotency import (
+    accepts_digest,
+    digest_by_name,
+    encoded_options,
+    is_content_digest,
+    plain_key,
+)
 from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
@@ -302,7 +308,9 @@ class StartHandler:
         )
         if earlier is not None and request.workflow_id is not None:
             await self._check_repeated(request, request.workflow_id)
-            digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
+            digest = (
+                earlier.digest if accepts_digest(request, earlier.digest) else _digest(request, b"", None)
+            )
             self._submit_repeated(call, slot, request, digest)
             return None
         label, draw, drawn_by = "", NO_DRAW, ""
@@ -552,6 +560,8 @@ def _workflow_fingerprint(request: StartRequest, compiled: CompiledDefinition) -
 
 def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
     """Return the digest of the workflow and inputs that is stored with an idempotency key."""
+    if is_content_digest(request.digest):
+        return request.digest
     if request.workflow_id is not None:
         return digest_by_name(request, request.digest or request.inputs)
     return hashlib.sha256(plan + (request.digest or inputs or b"") + encoded_options(request)).digest()[:16]

@@ -16,7 +16,7 @@ from node.features.triggers.field_errors import invalid_field
 from node.features.triggers.lookups import completed_times, load_timetable, previous_scheduled_time
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.rows import BACKFILLS, SCHEDULE_PROGRESS, Backfill
-from node.features.triggers.runs.periods import uncovered_since
+from node.features.triggers.runs.periods import backfill_periods
 from node.features.triggers.views import get_authorized_schedule
 
 if TYPE_CHECKING:
@@ -65,18 +65,24 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
         times: list[float] = []
         skipped = 0
         scanned = 0
+        since = first_since = None
         while (due := timetable.after(watermark)) is not None and due.time <= last:
             watermark = due.mark
             if due.time < self.first:
                 first_watermark = watermark
-            elif (
-                due.closed
-                or due.time in completed
-                or (not self.again and uncovered_since(progress, due.time) is None)
-            ):
+            elif due.closed:
                 skipped += 1
             else:
-                times.append(due.time)
+                if since is None:
+                    since = first_since = previous_scheduled_time(definition, due.time)
+                periods = (
+                    [(since, due.time)]
+                    if self.again
+                    else backfill_periods(progress, since, due.time, is_completed=due.time in completed)
+                )
+                times += [until for _, until in periods]
+                skipped += not periods
+                since = due.time
             if len(times) + skipped > _BACKFILL_MAX:
                 raise invalid_field(
                     "to", f"the range has more than {_BACKFILL_MAX} scheduled times; choose a shorter range"
@@ -84,7 +90,6 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             scanned += 1
             if scanned % 200 == 0:
                 await asyncio.sleep(0)
-        since = previous_scheduled_time(definition, times[0]) if times else self.first
         by = leader.commands.caller_names("")[0]
         backfill = Backfill(
             self.first,
@@ -96,7 +101,7 @@ class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
             0.0,
             planned=len(times),
             left_out=skipped,
-            since=since,
+            since=self.first if first_since is None else first_since,
         )
         return BackfillView("", backfill, times[:_SHOWN_MAX], definition.zone)
 

@@ -29,7 +29,7 @@ from node.features.triggers.rows import (
 )
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import run_request
-from node.features.triggers.runs.periods import uncovered_since
+from node.features.triggers.runs.periods import backfill_periods
 from node.features.triggers.state import AdvanceBackfill
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
@@ -142,11 +142,16 @@ def _next_step(
         due = timetable.after(watermark)
         if due is None or due.time > row.last:
             return AdvanceBackfill(*id, row.mark, watermark, since, skipped, True)
-        earliest = since if row.again else uncovered_since(progress, due.time)
-        is_wanted = not due.closed and due.time not in completed and earliest is not None
-        if is_wanted and not skipped:
-            return due.time, max(since, earliest or since), timetable.position_at(due.mark, None)
-        if skipped >= SKIPPED_MAX or is_wanted:
+        if due.closed:
+            periods = []
+        elif row.again:
+            periods = [(since, due.time)]
+        else:
+            periods = backfill_periods(progress, since, due.time, is_completed=due.time in completed)
+        if periods and not skipped:
+            first, last = periods[0]  # The watermark stays until the last part of the period has its run.
+            return last, first, timetable.position_at(due.mark if len(periods) == 1 else row.mark, None)
+        if skipped >= SKIPPED_MAX or periods:
             return AdvanceBackfill(*id, row.mark, watermark, since, skipped, False)
         watermark, skipped = due.mark, skipped + 1
         since = since if due.closed else due.time

@@ -14,7 +14,7 @@ from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError
 from node.api.senders.parsing import TooManyFormFields
 from node.caller import Caller
-from node.coordinator.interface.views import ExecutionView, StartRequest, digest_by_name
+from node.coordinator.interface.views import ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     Overloaded,
@@ -109,10 +109,8 @@ def start_request(
         by=by,
         id=id,
     )
-    # With a constant digest, the same ID is a duplicate even if the content differs. Release 0.23.0 stored that digest
-    # for all IDs.
-    known_as = (digest_by_name(request, _ANY_CONTENT),) if content else ()
-    return replace(request, digest=content or _ANY_CONTENT, known_as=known_as, trace=current_trace.get())
+    # With a constant digest, the same ID is a duplicate even if the content differs.
+    return replace(request, digest=content or _ANY_CONTENT, trace=current_trace.get())
 
 
 async def record_rejected(

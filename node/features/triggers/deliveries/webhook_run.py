@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hmac
 import json
+from hashlib import sha256
 from typing import Final
 
 from msgspec.structs import replace
@@ -21,7 +21,13 @@ from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
 from node.caller import Caller
 from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
-from node.coordinator.interface.views import TERMINAL, ExecutionView, StartRequest
+from node.coordinator.interface.views import (
+    TERMINAL,
+    ExecutionView,
+    StartRequest,
+    content_digest,
+    is_content_digest,
+)
 from node.errors import (
     Conflict,
     NotFound,
@@ -49,6 +55,7 @@ from node.features.triggers.rows import DeliveryResponse, RunClaim
 from node.features.triggers.run_requests import evaluate_delivery_id
 from node.features.triggers.webhooks.settings import WebhookSettings
 from node.language import codec
+from node.values.encryption import Encryptor
 
 RESULT_WAIT_S: Final = 60.0
 """The time that a webhook waits for a `respond` step or for the workflow's result. Senders time out after 3 to 60 s."""
@@ -68,14 +75,14 @@ def parse_delivery(scheme: SignatureScheme | None, incoming: WebhookRequest, key
     return read_delivery(scheme, incoming.method, headers, incoming.query, body)
 
 
-def _content_digest(delivery: ParsedDelivery, token: str) -> bytes:
+def _content_digest(delivery: ParsedDelivery, hasher: Encryptor | None) -> bytes:
     """Hash the parsed request, so that whitespace, key order and multipart boundaries make no difference.
 
-    The URL's token is the key, because a plain hash would let someone guess personal data from the stored digest.
+    Encrypted data needs a `hasher`, because a plain hash would let someone guess it from the stored digest.
     """
     content = [delivery.event[part] for part in ("method", "query", "body")]
     text = json.dumps(content, sort_keys=True, default=lambda value: codec.encode(value).hex())
-    return hmac.digest(token.encode(), text.encode(), "sha256")
+    return content_digest(text.encode(), hasher.digest if hasher else lambda data: sha256(data).digest())
 
 
 class WebhookRun:
@@ -130,6 +137,9 @@ class WebhookRun:
         names = settings.secrets
         secrets = list(self._call.node.vault.secrets(self._by.tenant, names).values()) if names else []
         is_upgraded = self._call.node.level() >= LEVEL_0_24  # Until then, a retry may reach an older node.
+        hasher: Encryptor | None = encryptor
+        if hasher is None and webhook.is_marked:
+            hasher = await self._call.node.opening.encryptor_for_upload(self._by.tenant)
 
         def build() -> StartRequest:
             """Do all the work that grows with the size of the body, including freeing the parsed value."""
@@ -147,7 +157,7 @@ class WebhookRun:
                 own_id := evaluate_delivery_id(settings.deduplicate_by, read.event, incoming.headers)
             ):
                 sent_id = f"\n{own_id}"  # The IDs of senders never start with a line break.
-            is_keyed = read.has_idempotency_key and sent_id == read.id
+            is_keyed = is_upgraded and read.has_idempotency_key and sent_id == read.id
             response = None if self._waits else self._immediate
             claim = RunClaim(
                 None,
@@ -168,7 +178,7 @@ class WebhookRun:
                 id=self._execution_id,
                 claim=claim,
                 secrets=secrets,
-                content=_content_digest(read, self._call.parameters["key"]) if is_keyed else b"",
+                content=_content_digest(read, hasher) if is_keyed else b"",
             )
             return replace(request, is_literal=True)
 
@@ -191,14 +201,17 @@ class WebhookRun:
         if isinstance(result, Conflict):  # The run was skipped and logged, so the sender must not retry.
             return self._accepted(AcceptedDelivery(self._delivery_id, None, False)), self._immediate
         if is_duplicate(result):
-            if request.known_as:
-                text = "this Idempotency-Key was used for a delivery with another method, query, body or workflow"
+            if is_content_digest(request.digest):
+                text = "this Idempotency-Key was used for a delivery with another method, query or body"
                 raise RequestInvalid(f"{text}; use a different key for this request", code=Conflict.code)
             return self._accepted(AcceptedDelivery(None, None, True)), None
         if isinstance(result, NotFound):  # A 404 would look like a wrong URL.
             raise ApiError("unavailable", result.message)
         if isinstance(result, ThaiyyalError):
             raise result
+        if result.deduplicated and result.workflow_id != request.workflow_id:
+            # The webhook has changed, and must not reveal or retry an execution of its former workflow.
+            return self._accepted(AcceptedDelivery(None, None, True)), None
         outcome = DeliveryOutcome(result.status, result=result.final_output)
         first: str | None = self._delivery_id
         if result.deduplicated:

@@ -4,12 +4,16 @@ A run takes its period when it is accepted or retried, and returns it unless it 
 The next run starts at a gap that it adjoins. Any other gap gets a catch-up run, because the period in between belongs
 to another run.
 
+The time before the schedule's first run is only covered on request, so it has no gaps. Its covered periods are stored
+instead, in `backfilled`.
+
 Runs of events and webhooks have no scheduled times, and can overlap. After a failure, only their `since` moves back.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from math import inf
 
 from msgspec.structs import replace
@@ -33,11 +37,30 @@ def next_since(progress: ScheduleProgress) -> float:
     return progress.since if progress.tracked_from is None else open_periods(progress)[-1][0]
 
 
-def uncovered_since(progress: ScheduleProgress, time: float) -> float | None:
-    """Return the earliest start for a run that ends at `time`, or None if that time belongs to another run."""
-    if progress.tracked_from is None or time <= progress.tracked_from:
-        return -inf
-    return next((since for since, until in open_periods(progress) if since < time <= until), None)
+def backfill_periods(
+    progress: ScheduleProgress, since: float, time: float, *, is_completed: bool
+) -> list[Period]:
+    """Return the parts of a scheduled time's period that belong to no run. Each needs a run of its own.
+
+    `is_completed` says that the schedule's log has a completed run for that time.
+    """
+    if progress.tracked_from is None:
+        return [] if is_completed else [(since, time)]
+    available = _available(progress)
+    is_time_open = any(first < time <= last for first, last in available)
+    if is_completed and is_time_open:  # That run is older than the tracking of periods.
+        return []
+    if since >= time:  # The first time of a rule has an empty period.
+        return [(time, time)] if is_time_open else []
+    return _within(available, (since, time))
+
+
+def owed_periods(progress: ScheduleProgress) -> tuple[Period, ...]:
+    """Return the past periods that a later run has to cover, because their runs failed or never started."""
+    ends = [progress.last.time] if progress.last is not None else []
+    if progress.open is not None and progress.open.what in ("skipped", "missed"):
+        ends.append(progress.open.until)
+    return _merged([*progress.gaps, *((progress.since, end) for end in ends)])
 
 
 def is_period_taken(
@@ -50,10 +73,9 @@ def is_period_taken(
     """Return whether another run has taken a part of the period since the leader planned this run."""
     if state.level < LEVEL_0_24 or not claim.reads_since or claim.before is None:
         return False
-    if backfill is None:
-        return not _is_open(progress, (starter.since, starter.time))
-    since = uncovered_since(progress, starter.time)
-    return not backfill.again and (since is None or starter.since < since)
+    if backfill is not None and (backfill.again or progress.tracked_from is None):
+        return False
+    return not _is_open(progress, (starter.since, starter.time))
 
 
 def take_period(
@@ -69,20 +91,21 @@ def take_period(
         return progress, starter
     if not claim.reads_since:
         is_clear = progress.tracked_from is None and not progress.gaps
-        return (progress if is_clear else replace(progress, gaps=(), tracked_from=None)), starter
-    available = open_periods(before)
+        return (
+            progress if is_clear else replace(progress, gaps=(), tracked_from=None, backfilled=())
+        ), starter
     if progress.tracked_from is None:
         running = [x.starter.since for x in state.runs_of(NAME, *key) if x.starter and not x.starter.by]
-        progress = replace(progress, tracked_from=min([available[0][0], *running]))
+        progress = replace(progress, tracked_from=min([open_periods(before)[0][0], *running]))
     if not _has_times(state, key):
         return progress, starter
     period = starter.since, starter.time
     if starter.by or starter.batch:
-        parts = [(max(since, period[0]), min(until, period[1])) for since, until in available]
-        starter = replace(starter, taken=tuple(part for part in parts if part[0] < part[1]))
+        available = _available(replace(progress, since=before.since))
+        starter = replace(starter, taken=tuple(_within(available, period)))
     last = max(before.since, starter.time)
-    gaps = _without([*before.gaps, (before.since, last)], period)
-    return _with_gaps(state, replace(progress, since=last), gaps), starter
+    progress = replace(progress, since=last, gaps=(*before.gaps, (before.since, last)))
+    return _covered(state, progress, period), starter
 
 
 def end_period(
@@ -92,11 +115,14 @@ def end_period(
     if state.level < LEVEL_0_24:
         return progress
     if is_completed:
-        if not progress.gaps:
-            return progress
-        return _with_gaps(state, progress, _without(progress.gaps, (starter.since, starter.time)))
+        return _covered(state, progress, (starter.since, starter.time))
     if _has_times(state, key):
-        return _with_gaps(state, progress, [*progress.gaps, *_periods_of(progress, starter)])
+        returned = list(_periods_of(progress, starter))
+        if (tracked_from := progress.tracked_from) is not None:
+            for period in returned:
+                progress = replace(progress, backfilled=_without(progress.backfilled, period))
+            returned = _within(returned, (tracked_from, inf))
+        return _with_gaps(state, progress, [*progress.gaps, *returned])
     if progress.tracked_from is None:
         return progress
     return replace(progress, since=min(progress.since, starter.since))
@@ -104,10 +130,9 @@ def end_period(
 
 def retake_period(state: State, progress: ScheduleProgress, starter: TriggerOrigin) -> ScheduleProgress:
     """Give a retried run its period again."""
-    gaps = progress.gaps
     for period in _periods_of(progress, starter):
-        gaps = _without(gaps, period)
-    return _with_gaps(state, progress, gaps)
+        progress = _covered(state, progress, period)
+    return progress
 
 
 def why_covered(state: State, key: Key, progress: ScheduleProgress, starter: TriggerOrigin) -> str:
@@ -137,7 +162,23 @@ def _periods_of(progress: ScheduleProgress, starter: TriggerOrigin) -> Iterable[
 
 def _is_open(progress: ScheduleProgress, period: Period) -> bool:
     first, last = period
-    return first >= last or any(since <= first and last <= until for since, until in open_periods(progress))
+    return first >= last or any(since <= first and last <= until for since, until in _available(progress))
+
+
+def _available(progress: ScheduleProgress) -> tuple[Period, ...]:
+    """Return the open periods, and those before the schedule's first run that no requested run has taken."""
+    if progress.tracked_from is None:
+        return open_periods(progress)
+    edges = [-inf, *chain.from_iterable(progress.backfilled), progress.tracked_from]
+    return _merged([*zip(edges[::2], edges[1::2], strict=True), *open_periods(progress)])
+
+
+def _covered(state: State, progress: ScheduleProgress, period: Period) -> ScheduleProgress:
+    """Record that a period belongs to a run. Above the limit, the oldest backfilled periods are forgotten."""
+    if progress.tracked_from is not None and period[0] < progress.tracked_from:
+        backfilled = _merged([*progress.backfilled, *_within([period], (-inf, progress.tracked_from))])
+        progress = replace(progress, backfilled=backfilled[-max(state.limits.schedules.unsettled_max, 1) :])
+    return _with_gaps(state, progress, _without(progress.gaps, period)) if progress.gaps else progress
 
 
 def _with_gaps(state: State, progress: ScheduleProgress, periods: Iterable[Period]) -> ScheduleProgress:
@@ -156,6 +197,11 @@ def _merged(periods: Iterable[Period]) -> tuple[Period, ...]:
         elif since < until:
             merged.append((since, until))
     return tuple(merged)
+
+
+def _within(periods: Iterable[Period], bounds: Period) -> list[Period]:
+    parts = ((max(since, bounds[0]), min(until, bounds[1])) for since, until in periods)
+    return [part for part in parts if part[0] < part[1]]
 
 
 def _without(periods: Iterable[Period], removed: Period) -> tuple[Period, ...]:
