@@ -216,7 +216,7 @@ async def test_show_says_why_a_schedule_cannot_start_any_more(
     assert (await schedules("show", "a")).err == transcribed()
     workflow = {"inputs": {"day": {"type": "string", "required": True}}, "nodes": [], "edges": []}
     async with Client(office.address) as client:
-        await client.register_workflow(workflow, workflow_id="report")
+        await client.register_workflow(workflow, workflow_id="report", check_callers=False)
     assert (await schedules("show", "a")).err == transcribed("report", "day")
     async with office.served.http.delete("/v1/workflows/report?force=true") as response:
         assert response.status == 204
