@@ -1,6 +1,6 @@
 """Finds, marks and masks the credentials that an execution receives, such as OAuth tokens.
 
-A credential is recognized by its name (`access_token`, or `api_key` in a `query` or `headers` object). A step can copy
+A credential is recognized by its name (`password`, or `auth` in a `query` or `headers` object). A step can copy
 it to a place without that name, so the runner *marks* each string that contains a credential of its task. Readers
 without access to the data class `credential` get a mask in place of named and marked strings.
 
@@ -54,10 +54,27 @@ _MARKS: Final = (
 _OBJECTS: Final = tuple(
     re.compile(name + rb"(?=[\x81-\x8f\xde])") for name in (rb"\xa7headers", rb"\xa5query")
 )
-_KINDS: Final = rb"(?:access|refresh|id|auth|oauth|bearer|session|security|identity|jwt|api|bot)[_-]?token"
+_KINDS: Final = (
+    rb"(?:(?:access|refresh|id|auth|oauth|bearer|session|security|identity|jwt|api|bot)[_-]?token"
+    rb"|(?:client|consumer|api|app|webhook|signing|shared)[_-]?secret|(?:api|private|secret(?:[_-]?access)?)[_-]?key"
+    rb"|(?:new|old|current|db|admin|user)?passw(?:or)?d)"
+)
+# Each pattern starts with a literal, which `re` finds much faster than alternatives.
+_BEFORE_VALUE: Final = rb"""(?=[\xa1-\xbf\xd9-\xdb="'\\])"""
+_SECRET_END: Final = re.compile(rb"ecret" + _BEFORE_VALUE)
+_PASSWORD_END: Final = re.compile(rb"assw(?:or)?d" + _BEFORE_VALUE)
+_KEY_END: Final = re.compile(
+    rb"ey%b(?:(?<=(?:[pP][iI]|te|et|ss)[kK]ey)|(?<=(?:[pP][iI]|te|et|ss)[_-][kK]ey))" % _BEFORE_VALUE
+)
+_NAME_ENDS: Final = (_SECRET_END, _PASSWORD_END, _KEY_END)
+_ASSIGNED: Final = re.compile(
+    rb"""(?:=|\\?["']: ?\\?["'])(?=[\w.~+/%!@#$^*-]{0,200}?\d)(\w[\w.~+/%!@#$^*-]{7,}=*)"""
+)
+"""The value of a password or key in unparsed text. It needs a digit, unlike `settings.password` in a traceback."""
+_ORDINARY_WORDS: Final = re.compile(r"[A-Za-z ]{1,15}")
 _FIELD_END: Final = re.compile(rb"oken(?:_secret)?(?=[\xa6-\xbf\xd9-\xdb])")
 _FIELD_NAME: Final = re.compile(
-    rb"(?:(\xa5token)|[\xa7-\xbf](?:[a-z0-9]+[_-])*" + _KINDS + rb"(?:_secret)?)\Z", re.IGNORECASE
+    rb"(?:(\xa5token|\xa6secret)|[\xa6-\xbf](?:[a-z0-9]+[_-])*" + _KINDS + rb"(?:_secret)?)\Z", re.IGNORECASE
 )
 _IN_TEXT: Final = re.compile(rb"""oken(?:=|\\?["']: ?\\?["'])([\w.~+/%-]{8,}=*)""")
 _TEXT_NAME: Final = re.compile(rb"(?<![a-z])" + _KINDS + rb"\Z", re.IGNORECASE)
@@ -107,19 +124,22 @@ def may_have_credentials(value: bytes) -> bool:
         or b"\xa5query" in value
         or b"links" in value
         or b"-Signature" in value
+        or _PASSWORD_END.search(value) is not None
+        or _SECRET_END.search(value) is not None
+        or _KEY_END.search(value) is not None
     )
 
 
 def may_name_credentials(piece: bytes) -> bool:
     """Check a piece of a large encoded value like `may_have_credentials`, but more slowly and more precisely."""
-    patterns = (*_MARKS, *_OBJECTS, _FIELD_END, _IN_TEXT, _SIGNED_LINK, _PRESIGNED)
+    patterns = (*_MARKS, *_OBJECTS, *_NAME_ENDS, _FIELD_END, _IN_TEXT, _SIGNED_LINK, _PRESIGNED)
     return any(pattern.search(piece) for pattern in patterns)
 
 
 class Credentials:
     """The credentials in some encoded values. The object is false if there are none."""
 
-    __slots__ = ("_forms", "_links", "_searched", "_texts")
+    __slots__ = ("_forms", "_links", "_searched", "_texts", "_words")
 
     def __init__(
         self, named: Iterable[bytes | None], marked: Iterable[bytes] = (), *, links: bool = False
@@ -127,16 +147,24 @@ class Credentials:
         """Collect all credentials of `named`, and those of `marked` that are not recognized by name."""
         self._links = links
         found: dict[str, None] = {}
+        words: set[str] = set()  # In `{"password": "required"}`, the value is masked but its copies are not.
         for value in named:
             if value is not None and may_have_credentials(value):
                 for find in (_token_fields, _request_fields, _tokens_in_texts, _marked_strings):
                     found.update(dict.fromkeys(find(value)))
                 found.update(dict.fromkeys(_signatures(value, links=links)))
+                for text in _password_fields(value):
+                    if _ORDINARY_WORDS.fullmatch(text):
+                        words.add(text)
+                    else:
+                        found[text] = None
         for value in marked:
             found.update(dict.fromkeys([*_marked_strings(value), *_signatures(value, links=links)]))
         texts = [text for text in found if text and not _is_placeholder(text)]
         texts += [scheme[1] for text in texts if (scheme := _SCHEME.fullmatch(text))]
-        self._texts = frozenset([text.encode("utf-8", "replace") for text in texts])
+        words = {word for word in words if word not in found and not _is_placeholder(word)}
+        self._words = frozenset(map(str.encode, words))
+        self._texts = self._words.union([text.encode("utf-8", "replace") for text in texts])
         searched = self._searched = [text for text in texts if len(text) >= PART_CHARS_MIN][:_SEARCHED_MAX]
         self._forms = sorted({form for text in searched for form in _forms_of(text)}, key=len, reverse=True)
 
@@ -160,9 +188,9 @@ class Credentials:
 
     def masked_text(self, text: str) -> str:
         """Return a message with the mask in place of each credential, including tokens that it names itself."""
-        if not (self._forms or "oken" in text or "links" in text or "-Signature" in text):
-            return text
         data = given = text.encode("utf-8", "replace")
+        if not (self._forms or may_have_credentials(data)):
+            return text
         for form in (
             *self._forms,
             *map(str.encode, [*_tokens_in_texts(data), *_signatures(data, links=True)]),
@@ -206,7 +234,10 @@ class Credentials:
                 or (has_more and any(_signatures(text, links=self._links)))
                 or (
                     text in texts
-                    and (len(text) >= PART_CHARS_MIN or _chars_min(before.decode("utf-8", "replace")) == 1)
+                    and (
+                        (len(text) >= PART_CHARS_MIN and text not in self._words)
+                        or _chars_min(before.decode("utf-8", "replace")) == 1
+                    )
                 )
             ):
                 parts += (value[last:at], by(text))
@@ -221,6 +252,11 @@ NO_CREDENTIALS: Final = Credentials(())
 def mask_credentials(value: bytes) -> bytes:
     """Return an encoded value with its own credentials masked."""
     return Credentials([value], links=True).masked(value) if may_have_credentials(value) else value
+
+
+def is_named_credential(name: str, text: str) -> bool:
+    """Return whether the name of a header, parameter or setting says that its value is a credential."""
+    return 0 < _chars_min(name) <= len(text)
 
 
 def _with_mark(text: bytes) -> bytes:
@@ -262,19 +298,34 @@ def _marked_strings(value: bytes) -> list[str]:
 def _token_fields(value: bytes) -> Iterator[str]:
     """Yield the strings in fields such as `access_token`, at any depth."""
     for end in _FIELD_END.finditer(value):
-        name = _FIELD_NAME.search(value, max(0, end.end() - 32), end.end())
-        if name is None or value[name.start()] != 0xA0 + len(name[0]) - 1:
-            continue
-        text = _decode_at(value, end.end())
-        if isinstance(text, str) and _is_opaque(text, _OPAQUE_CHARS_MIN if name[1] else PART_CHARS_MIN):
+        if _is_opaque(text := _field_text(value, end.end()), PART_CHARS_MIN):
             yield text
 
 
+def _password_fields(value: bytes) -> Iterator[str]:
+    """Yield the strings in fields such as `password`, `client_secret` and `api_key`, at any depth."""
+    for pattern in _NAME_ENDS:
+        yield from filter(None, (_field_text(value, end.end()) for end in pattern.finditer(value)))
+
+
+def _field_text(value: bytes, at: int) -> str:
+    """Return the string at an offset if it follows the name of a credential, or else ""."""
+    name = _FIELD_NAME.search(value, max(0, at - 32), at)
+    if name is None or value[name.start()] != 0xA0 + len(name[0]) - 1:
+        return ""
+    text = _decode_at(value, at)
+    return text if isinstance(text, str) and (not name[1] or _is_opaque(text, _OPAQUE_CHARS_MIN)) else ""
+
+
 def _tokens_in_texts(value: bytes) -> Iterator[str]:
-    """Yield the tokens in unparsed JSON, forms and URLs."""
+    """Yield the tokens, passwords and keys in unparsed JSON, forms and URLs."""
     for found in _IN_TEXT.finditer(value):
         if _TEXT_NAME.search(value, max(0, found.start() - 16), found.start() + 4):
             yield found[1].decode()
+    for pattern in _NAME_ENDS:
+        for at in (end.end() for end in pattern.finditer(value)):
+            if (assigned := _ASSIGNED.match(value, at)) and _TEXT_NAME.search(value, max(0, at - 20), at):
+                yield assigned[1].decode()
 
 
 def _signatures(value: bytes, *, links: bool) -> Iterator[str]:

@@ -19,7 +19,11 @@ def masked(value: Any) -> Any:
 
 
 @pytest.mark.parametrize(
-    "name", ["access_token", "refreshToken", "id_token", "SessionToken", "x_api_token", "token"]
+    "name",
+    [
+        *("access_token", "refreshToken", "id_token", "SessionToken", "x_api_token", "token"),
+        *("client_secret", "secret", "api_key", "apiKey", "private_key", "SecretAccessKey", "newPassword"),
+    ],
 )
 def test_a_token_is_masked_at_any_depth_with_its_copies(name: str) -> None:
     assert masked([{"a": {name: SECRET}}, f"Bearer {SECRET}", "other"]) == [
@@ -29,7 +33,15 @@ def test_a_token_is_masked_at_any_depth_with_its_copies(name: str) -> None:
     ]
 
 
-@pytest.mark.parametrize("text", [f"scope=a&access_token={SECRET}", f'{{"refresh_token": "{SECRET}"}}'])
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"scope=a&access_token={SECRET}",
+        f'{{"refresh_token": "{SECRET}"}}',
+        f"a=b&client_secret={SECRET}",
+        f'{{"password":"{SECRET}"}}',
+    ],
+)
 def test_a_token_in_unparsed_text_is_masked(text: str) -> None:
     assert masked(text) == MASK
     assert Credentials(()).masked_text(text) == text.replace(SECRET, MASK)
@@ -67,6 +79,8 @@ def test_the_signature_of_a_url_is_masked(url: str) -> None:
         {"query": {"page_token": SECRET, "key": "PROJ-7", "sort_key": SECRET, "author": "ann", "code": "DE"}},
         {"headers": {"Authorization": "Bearer [secret API]"}, "access_token": "{{ secrets.API }}"},
         {"headers": {"access-control-allow-credentials": "true", "x-ratelimit-remaining-tokens": "149984"}},
+        {"public_key": SECRET, "sort_key": SECRET, "api_key_id": SECRET, "secret": "NAME", "password": ""},
+        {"has_password": True, "password": "[secret DB]", "code": "connect(password=settings.password)"},
         [27648.0, 1744830464.0, f"next_page_token={SECRET}", "x" * 300],
     ],
 )
@@ -115,3 +129,8 @@ def test_every_row_of_a_large_result_is_masked() -> None:
     assert (
         masked([{"access_token": f"{SECRET}-{n:03}"} for n in range(100)]) == [{"access_token": MASK}] * 100
     )
+
+
+def test_a_password_that_is_an_ordinary_word_is_masked_only_after_its_name() -> None:
+    assert masked({"password": "required", "name": "required"}) == {"password": MASK, "name": "required"}
+    assert masked({"password": "hunter22", "copy": "a hunter22"}) == {"password": MASK, "copy": MASK}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import gc
 import json
+import pprint
 import re
 import urllib.parse
 from collections.abc import Callable
@@ -160,3 +161,57 @@ def test_data_is_either_unchanged_or_reported(secret: str, value: object, names:
     ambiguous: list[str] = []
     found = codec.decode(Redactor({"DB": secret}).value(codec.encode(value), ambiguous))
     assert (ambiguous, found == value) == (names, not names)
+
+
+def test_only_the_confidential_fields_of_a_json_secret_are_redacted() -> None:
+    harmless = {
+        "type": "service_account",
+        "auth": "oauth2",
+        "project_id": "shop-production-123456",
+        "client_id": "123456789012345678901-0a1b2c3d4e5f6a7b8c9d.apps.example",
+        "client_email": "billing@shop-production-123456.example",
+        "token_uri": "https://oauth2.example/token",
+    }
+    fields = {
+        "private_key": "JSONFIELDaaaabbbbcccc",
+        "stripe": "sk_live_0123456789abcdefgh",
+        "url": "postgres://ann:hush@db/orders",
+    }
+    access = TaskAccess(None, {"KEY": json.dumps(harmless | fields | {"db": [{"password": "hunter22"}]})})
+    for name, value in (fields | {"db.password": "hunter22"}).items():
+        assert access.redacted(f"bad key {value}!") == f"bad key [secret KEY.{name}]!"
+    data = [harmless, json.dumps({"type": "service_account"})]
+    assert codec.decode(access.redacted_value(codec.encode(data))) == data
+
+
+LONG = "sk_live_0123456789abcdefghijklmnopqrstuvwxyzABCD"
+
+
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        (f"number: {LONG[:40]!r} is not a number", "number: 'X' is not a number"),
+        (f'element 0, `"{LONG[:9]}…"`: no', 'element 0, `"X…"`: no'),
+        (f"to /?k={LONG[:30]} was not followed", "to /?k=X was not followed"),
+        (f"no host {LONG.lower()}, no method {LONG.upper()}.", "no host X, no method X."),
+        ("the other key sk_live_0123ZZZZ is fine", "the other key sk_live_0123ZZZZ is fine"),
+    ],
+)
+def test_a_secret_that_an_error_has_truncated_or_normalized_is_redacted(message: str, shown: str) -> None:
+    assert Redactor({"K": LONG}).text(message) == shown.replace("X", "[secret K]")
+
+
+def test_a_truncated_secret_is_redacted_in_a_handled_error_but_a_shared_host_is_not() -> None:
+    redactor = Redactor({"K": LONG, "URL": "https://hooks.shop.example/T0123/abcdefgh"})
+    value = [f"{LONG[:40]!r} is not a number", "'sk_live_' starts a key", "'https://hooks.shop.example/'."]
+    found = codec.decode(redactor.value(codec.encode(value), []))
+    assert found == ["'[secret K]' is not a number", *value[1:]]
+
+
+@pytest.mark.parametrize("width", [40, 80])
+def test_a_secret_that_pprint_has_wrapped_is_redacted_line_by_line(width: int) -> None:
+    phrase = "abandon ability absent absorb abstract absurd abuse access accident account accuse achieve acid"
+    lines = pprint.pformat({"seed": phrase, "type": "wallet"}, width=width).splitlines()
+    shown = [Redactor({"P": phrase}).text(line) for line in lines]
+    assert not [word for word in phrase.split() if word in "".join(shown)]
+    assert (len(lines) > 2, shown[-1]) == (True, lines[-1])

@@ -180,7 +180,7 @@ def test_a_token_is_masked_in_the_download_of_a_long_text(node: EmbeddedNode) ->
 def test_the_credentials_of_a_webhook_request_reach_only_the_steps(node: EmbeddedNode) -> None:
     steps = [calc("key", "inputs.request.query.api_key"), calc("all", "inputs.request")]
     headers = {"X-Auth-Key": "third-secret", "Idempotency-Key": "order-0123456789abcdefghij"}
-    body = {"link": f"https://h/v1/links/0001a2a829a902a0/boss/e30.{'5a' * 16}"}
+    body = {"link": f"https://h/v1/links/0001a2a829a902a0/boss/e30.{'5a' * 16}", "password": "fourth-secret"}
     headers["Content-Type"] = "application/json"
     with node.client() as admin, client_of(node, "operator") as operator:
         admin.register_workflow(flow(steps), workflow_id="hook")
@@ -207,7 +207,10 @@ def test_the_credentials_of_a_webhook_request_reach_only_the_steps(node: Embedde
         person(node, "operator")("POST", path, {})
         again = admin.list(workflow="hook").executions[0].id
         assert (again != id, admin.wait(again).node_results["key"]) == (True, "first-secret")
-        assert (seen["body"], admin.get(again).final_output["body"]) == ({"link": MASK}, body)
+        assert (seen["body"], admin.get(again).final_output["body"]) == (
+            {"link": MASK, "password": MASK},
+            body,
+        )
         with pytest.raises(ApiError) as refused:
             operator.run(workflow_id="hook", inputs={"request": seen})
         assert refused.value.status == 422
