@@ -29,6 +29,12 @@ _HTML_PART: Final = re.compile(
     re.DOTALL | re.VERBOSE,
 )
 _OPENINGS: Final = {"comment": "<!--", "cdata": "<![CDATA[", "tag": "<x", "double": '<x "', "single": "<x '"}
+_URL_START: Final = re.compile(
+    r"""(?<![\w-])(?:href|src|action|formaction|data)\s*=\s*(?:["']\s*)?x*\Z""", re.IGNORECASE
+)
+"""Matches markup that ends where the scheme of a URL can be. An `x` stands for an earlier value, which may be empty."""
+_SCRIPT_SCHEMES: Final = ("javascript:", "vbscript:")
+_IGNORED_IN_URL: Final = re.compile(r"\A[\0- ]+|[\t\n\r]")
 _ENDS_ATTRIBUTE: Final = re.compile(r"[\s=`/]")
 _MARKDOWN_SIGN: Final = re.compile(r"[\\*`~\[\]<]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])|(?<=\{)\{")
 _MARKDOWN_BLOCK: Final = re.compile(r"^( {0,3})(?=#{1,6} |>|[-=]{2,} *$)", re.MULTILINE)
@@ -42,7 +48,30 @@ def _html_opening(before: str) -> str:
     return _OPENINGS.get(states[-1], "")
 
 
+def _html_url_opening(before: str) -> str:
+    """Return `_html_opening`, with an attribute name if a URL starts there."""
+    opening = _html_opening(before)
+    is_url = opening.startswith("<x") and _URL_START.search(before[-200:])
+    return f"<x href={opening[3:]}" if is_url else opening
+
+
 def _html_after(before: str) -> Escape:
+    escape = _xml_after(before)
+    if _html_url_opening(before).startswith("<x href="):
+        return lambda text: escape(_without_script(text))
+    return escape
+
+
+def _without_script(url: str) -> str:
+    """Percent-encode the first letter of a URL that is, or could be continued to, a script. That makes it a path."""
+    read = _IGNORED_IN_URL.sub("", url)
+    start = read[:11].lower()
+    if start and any(start.startswith(scheme) or scheme.startswith(start) for scheme in _SCRIPT_SCHEMES):
+        return f"%{ord(read[0]):02X}{read[1:]}"
+    return url
+
+
+def _xml_after(before: str) -> Escape:
     opening = _html_opening(before)
     if opening == _OPENINGS["cdata"]:
         return _escape_cdata
@@ -66,7 +95,7 @@ def _markdown_opening(before: str) -> str:
 
 def _markdown_after(before: str) -> Escape:
     if _markdown_opening(before):
-        return lambda text: quote(text, safe="%/:?#@!$&'*+,;=")
+        return lambda text: quote(_without_script(text), safe="%/:?#@!$&'*+,;=")
     return lambda text: _MARKDOWN_BLOCK.sub(r"\1\\", _MARKDOWN_SIGN.sub(r"\\\g<0>", text))
 
 
@@ -77,8 +106,8 @@ def _escape_mrkdwn(text: str) -> str:
 
 _TAG: Final = re.compile(r"""</?[A-Za-z][\w:-]*(?:[\s/>]|["']\Z)|<!|&(?:lt|gt|amp);""")
 SYNTAXES: Final[Mapping[str, Syntax]] = {
-    "html": Syntax("HTML", _html_after, _html_opening, _TAG),
-    "xml": Syntax("XML", _html_after, _html_opening, _TAG),
+    "html": Syntax("HTML", _html_after, _html_url_opening, _TAG),
+    "xml": Syntax("XML", _xml_after, _html_opening, _TAG),
     "markdown": Syntax("Markdown", _markdown_after, _markdown_opening, re.compile(r"\*\*|\]\(")),
     "mrkdwn": Syntax(
         "mrkdwn",

@@ -218,3 +218,23 @@ def test_markup_templates_wait_for_nodes_that_escape_them() -> None:
         plan = plan_of(kind, data)
         levels = {each.level for each in feature_requirements_of(plan.definition, plan.control())}
         assert (LEVEL_0_24 in levels) == is_new
+
+
+@pytest.mark.parametrize(
+    ("markup", "value", "expected"),
+    [
+        ('<a href="V">', "javascript:go()", '<a href="%6Aavascript:go()">'),
+        ("<img id=a SRC = V>", " \x01Java\tScript:go()", "<img id=a SRC = %4AavaScript:go()>"),
+        ("<a href='{{ '' }}V'>", "vbscript:go", "<a href='%76bscript:go'>"),
+        ('<a href="V://host">', "javascript", '<a href="%6Aavascript://host">'),
+        ('<a href="V">', "https://shop.example/?a&b", '<a href="https://shop.example/?a&amp;b">'),
+        (
+            '<a href="/V" title="V">href=V',
+            "javascript:",
+            '<a href="/javascript:" title="javascript:">href=javascript:',
+        ),
+    ],
+)
+def test_a_value_cannot_make_a_url_a_script(markup: str, value: str, expected: str) -> None:
+    body = markup.replace("V", "{{ input }}")
+    assert run_step("respond", {"headers": PAGE, "body": body}, value)["body"] == expected
