@@ -20,6 +20,7 @@ from node.language.packages.lint import check_parameters, mistyped_fields, unkno
 from node.language.plan import Plan
 from node.language.v2.formats.lint import check_format_steps
 from node.language.v2.lint.branches import check_cache_races, check_merges, check_shared_totals
+from node.language.v2.lint.credentials import check_literal_credentials
 from node.language.v2.lint.decisions import check_bypassed_decisions, check_unused_approvals
 from node.language.v2.lint.fact_checks import check_ignored_facts
 from node.language.v2.lint.fallbacks import check_fallbacks
@@ -56,6 +57,7 @@ _VERSION_2_CHECKS: Final = (
     check_signed_links,
     check_placeholders,
     check_markup,
+    check_literal_credentials,
     check_merges,
     check_dropped_inputs,
     check_unread_validations,
