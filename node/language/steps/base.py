@@ -241,6 +241,8 @@ class HttpRequest:
     """Whether to percent-encode queries per RFC 3986 too, and omit them from errors (language version 2)."""
     connection: str = ""
     """The tenant connection to use, if any. `settings` then allow private addresses, and the node checks each hop."""
+    has_secret_body: bool = False
+    """Whether the body was built from a secret. Such a body does not follow a redirect to another origin."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -274,6 +274,15 @@ class _Exchange:
         check_url(f"{origin.scheme}://{_bracketed(origin.raw_host or '')}/", self.request.settings)
         origin_key = (origin.scheme, origin.raw_host, origin.port)
         if self._origin not in (None, origin_key):
+            is_upgrade = (self._origin, origin_key) == (
+                ("http", origin.raw_host, 80),
+                ("https", origin.raw_host, 443),
+            )
+            if self.body and self.request.has_secret_body and not is_upgrade:
+                raise UrlRefused(
+                    "the body contains a secret, so it is not sent to another host or port; if you trust the new "
+                    "URL, set url to it"
+                )
             self.headers = {
                 name: value for name, value in self.headers.items() if name.lower() in _CROSS_ORIGIN_HEADERS
             }

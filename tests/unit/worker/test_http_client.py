@@ -622,3 +622,14 @@ async def test_a_closed_client_refuses(server: Server) -> None:
     await client(get(server.url("/x")))
     await client.close()
     assert "is closed" in await failure(client, get(server.url("/x")))
+
+
+@pytest.mark.parametrize("status", [307, 308])
+async def test_a_body_with_a_secret_follows_a_redirect_only_within_its_origin(
+    client: AiohttpClient, server: Server, status: int
+) -> None:
+    server.redirect("/a", "/b", status)
+    server.redirect("/b", server.url("/c", "localhost"), status)
+    request = HttpRequest("POST", server.url("/a"), LOCAL, body=b"data", has_secret_body=True)
+    assert "the body contains a secret" in await failure(client, request)
+    assert [each.raw_path for each in server.seen] == ["/a", "/b"]

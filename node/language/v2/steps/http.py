@@ -44,6 +44,7 @@ READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
 RETRYABLE_STATUSES = frozenset({408, 425, 429, 500, 502, 503, 504})
 _HEADERS_MAX = 100
+_READS_SECRET = re.compile(r"\bsecrets\??\.\w")
 _SHOWN_URL_MAX = 500
 _TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # A valid header name.
 _ABSOLUTE = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
@@ -88,6 +89,8 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
     else:
         named = _named_client(client, await _with_client_secrets(step, client, services))
         request = _build_request(data, state, settings, named)
+    if request.body and _has_secret_body(step):
+        request = replace(request, has_secret_body=True)
     try:
         response = await services.http(request)
     except HttpFailed as error:
@@ -118,6 +121,12 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
         return body
     status, headers = float(response.status), dict(response.headers)
     return {"status": status, "headers": headers, "body": body, "cookies": list(response.cookies)}
+
+
+def _has_secret_body(step: Step) -> bool:
+    """Return whether a template in the step's body reads a secret."""
+    text = str([(step.raw or {}).get(name) for name in ("body", "form", "multipart")])
+    return "secrets" in text and _READS_SECRET.search(text.partition("{{")[2]) is not None
 
 
 def _redirect_problem(request: HttpRequest, response: HttpResponse) -> str:

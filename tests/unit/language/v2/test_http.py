@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -315,3 +316,18 @@ def test_an_unknown_connection_error_lists_the_known_ones() -> None:
         with_client(Server(), client="shopp", url="x")
     assert failed.value.code == "http_client_unknown"
     assert "s3cret" not in failed.value.text
+
+
+@pytest.mark.parametrize(
+    ("data", "has_secret"),
+    [
+        ({"form": {"client_secret": "{{ secrets.KEY }}"}}, True),
+        ({"body": {"a": ["{{ 'x' + secrets.KEY }}"]}}, True),
+        ({"body": "see secrets.md", "headers": {"X-Key": "{{ secrets.KEY }}"}}, False),
+    ],
+)
+def test_a_request_says_whether_its_body_has_a_secret(data: dict[str, Any], has_secret: bool) -> None:
+    server = Server()
+    given = replace(services(server), secrets={"KEY": "hush-hush"})
+    run_step("http", {"url": URL, "method": "POST", **data}, services=given)
+    assert server.asked[0].has_secret_body is has_secret
