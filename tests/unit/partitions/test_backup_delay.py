@@ -25,10 +25,11 @@ async def test_a_move_is_proposed_only_while_no_backup_of_its_partitions_runs(tm
 
 
 async def test_a_move_that_has_waited_too_long_for_a_backup_is_a_conflict(tmp_path, monkeypatch):
-    async def check_target(call, name):
+    async def check_partition(call, name):
         pass
 
-    monkeypatch.setattr(api, "_check_target", check_target)
+    monkeypatch.setattr(api, "_check_target", check_partition)
+    monkeypatch.setattr(api, "_check_source", check_partition)
     monkeypatch.setattr(api, "BACKUP_WAIT_S", -1.0)
     async with running(tmp_path, {}, level=LEVEL_0_23) as rig:
 

@@ -105,7 +105,7 @@ def test_large_headers_are_omitted():
 
 def test_secrets_are_redacted():
     redactor = Redactor({"card": "s3cr3t-value"})
-    driver = run(workflow([PAY, SHOW], "pay:error show"), lambda result: _redacted(result, redactor))
+    driver = run(workflow([PAY, SHOW], "pay:error show"), lambda result: _redacted(result, redactor, None))
     reason = driver.result("pay")["error"]["body"]["reason"]
     assert reason.endswith(" expired")
     assert "s3cr3t-value" not in reason

@@ -129,6 +129,9 @@ class CheckedResume(Resume, frozen=True, tag=640):
                     return CommandRefused("conflict", f"step {dead_letter.step} has just failed; try again")
         return Resume(self.id, self.by, self.reason, self.key, self.claimed_by).apply(t)
 
+    def audit_description(self) -> AuditDescription:
+        return Resume.audit_description(self)
+
 
 class Terminate(_OperatorCommand, frozen=True, tag=32):
     """End an execution immediately, together with the children that it waits for. Later reports are ignored."""
