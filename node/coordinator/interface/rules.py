@@ -74,7 +74,12 @@ from node.coordinator.run.lifecycle.triggers import (
 from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.retries.dead_letters import redrive_dead_letter, unpause
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX, may_retry, retry_delay_s
-from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, key_suffix, leaves_doubt
+from node.coordinator.run.retries.in_doubt_writes import (
+    REPEATABLE_S,
+    in_doubt_write,
+    key_suffix,
+    leaves_doubt,
+)
 from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.loop_progress import (
     CANNOT_CONTINUE,

@@ -385,6 +385,8 @@ class Leader:
         state = self._replica.state
         # A pause has started or ended, or a snapshot has replaced the collection.
         if self.scheduler.paused_queues is not (ALL_QUEUES if state.pause else state.paused_queues):
+            if self.scheduler.paused_queues is ALL_QUEUES:
+                self.dispatcher.cluster_resumed_at = self._cluster_clock.now()
             self._on_pause_changed()
         self.placement.on_applied(fx)
         if fx.homes:

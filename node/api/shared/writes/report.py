@@ -19,6 +19,7 @@ from node.coordinator.interface.executions import (
     place_key,
 )
 from node.coordinator.interface.rules import (
+    REPEATABLE_S,
     REPLACED,
     AnyEntry,
     belongs_to,
@@ -52,8 +53,6 @@ WRITES_MAX: Final = 100
 _NAMES_MAX: Final = 8
 CHILDREN_MAX: Final = 100
 """The number of child executions that one report reads."""
-REPEATABLE_S: Final = 23 * 3600
-"""How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""
 
 StepAtPath = tuple[str, tuple[int, ...]]  # (step ID, loop path)
 

@@ -37,6 +37,7 @@ from node.coordinator.leader.workers.heartbeats import WAIT_REPORT_TTL_S, Heartb
 from node.coordinator.leader.workers.task_builder import TaskDecorator, task_for, workflow_for_steps
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.retries.in_doubt_writes import repeat_expiry
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
@@ -56,6 +57,10 @@ _SIZED_EVERY_S: Final = 0.1
 _PAUSED_RECHECK_S: Final = 60.0
 """The interval by which a `schedule_to_start_s` is extended while the cluster is paused."""
 _WAIT_CHARS_MAX: Final = 1000
+_EXPIRED_REPEAT_TEXT: Final = (
+    "it is not known whether the step took effect, and it was not repeated, because the service may have forgotten "
+    "its idempotency key by now; check the service before you retry it"
+)
 _SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
 
 
@@ -94,6 +99,8 @@ class Dispatcher:
         """Called when an attempt of a step that may be hedged is dispatched."""
         self.withholds: Callable[[ReadyAttempt], bool] | None = None
         """Takes the attempts of a tenant that is leaving, and returns True for them. Usually it is None."""
+        self.cluster_resumed_at = 0.0
+        """The cluster time at which this leader applied `cluster resume`, which consents to repeating old writes."""
         self.aside: Final[set[AttemptKey]] = set()
         """The attempts that `set_aside` has taken out of the ready queues."""
         self.heartbeats = HeartbeatMonitor()
@@ -375,7 +382,12 @@ class Dispatcher:
             self._request_grants(grants)
 
     def _send(self, batches: list[tuple[Worker, list[ReadyAttempt]]], now: float, at: float) -> None:
-        """Send assigned attempts to their workers, unless a circuit breaker blocks them."""
+        """Send assigned attempts to their workers, unless they have expired or a circuit breaker blocks them."""
+        for _, batch in batches:
+            for ready in batch:
+                if ready.attempt.lost and self._is_expired_repeat(ready, now):
+                    self._send(self._fail_expired_repeats(batches, now), now, at)
+                    return
         batches, refused = self._breakers.filter_batches(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -413,6 +425,35 @@ class Dispatcher:
                     self.watch_heartbeats(ready)
                     if program.hedged[segment]:
                         self.on_hedgeable(ready)
+
+    def _is_expired_repeat(self, ready: ReadyAttempt, now: float) -> bool:
+        """Return whether the attempt automatically repeats a write whose key the service may have forgotten."""
+        expiry = repeat_expiry(ready.execution, ready.program, ready.scope, ready.attempt)
+        if not 0 < expiry <= now:
+            return False
+        resumed_at = self.cluster_resumed_at
+        # The consent of `cluster resume` does not cover an execution that stayed paused.
+        return resumed_at < expiry or any(
+            stage == Stage.HELD and until > resumed_at for stage, _, until in ready.attempt.waits or ()
+        )
+
+    def _fail_expired_repeats(
+        self, batches: list[tuple[Worker, list[ReadyAttempt]]], now: float
+    ) -> list[tuple[Worker, list[ReadyAttempt]]]:
+        """Fail the expired repeats with `outcome_unknown`, which a retry policy can retry. Return the rest."""
+        expired = [
+            key_of(ready) for _, batch in batches for ready in batch if self._is_expired_repeat(ready, now)
+        ]
+        for key in expired:
+            self._scheduler.undo_dispatch(key)
+            self._clear_start_deadline(key)
+            result = failure_result(self._replica.state, key, "outcome_unknown", _EXPIRED_REPEAT_TEXT)
+            self._submit(c.Completed(*key, result))
+        self.schedule()  # Their slots are free again.
+        rest = [
+            (worker, [each for each in batch if key_of(each) in worker.running]) for worker, batch in batches
+        ]
+        return [(worker, batch) for worker, batch in rest if batch]
 
     def _request_grants(self, grants: list[AttemptKey]) -> None:
         """Propose grants for writes beyond the window. They are dispatched once the grant is committed."""

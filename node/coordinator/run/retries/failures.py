@@ -20,10 +20,12 @@ from node.coordinator.run.lifecycle.termination import enforce_journal_limit, fa
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.dead_letters import create_dead_letter, note_failure
 from node.coordinator.run.retries.in_doubt_writes import (
+    allow_repeat,
     is_still_unreachable,
     leaves_doubt,
     note_doubt,
     note_error,
+    repeat_expiry,
 )
 from node.coordinator.run.retries.loop_locations import with_loop_location
 from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
@@ -71,7 +73,8 @@ def fail_attempt(
     policy = program.retries[attempt.segment]
     is_repeatable = program.segments[attempt.segment].repeatable
     is_unreachable = is_repeatable and is_still_unreachable(attempt, error)
-    note_error(t, x, program, scope, attempt, error)
+    expiry = repeat_expiry(x, program, scope, attempt)
+    note_error(t, x, program, scope, attempt, error, is_lost=result is None)
     if (
         is_repeatable
         and attempt.lost < _IN_DOUBT_RETRY_POLICY.max_attempts
@@ -79,6 +82,7 @@ def fail_attempt(
         and (error.code == "outcome_unknown" or is_unreachable)
         and error.type not in policy.non_retryable
         and error.code not in policy.non_retryable
+        and allow_repeat(t, x, program, scope, attempt, expiry)
     ):
         attempt.lost += 1
         attempt.is_unsure = True
@@ -180,7 +184,7 @@ def lose_attempt(
     if x.key_rows:
         t.state.extensions.only(ValueProtection).attempt_lost(t, x, program, attempt.segment)
     if is_stopping(x, program, scope, attempt):
-        note_error(t, x, program, scope, attempt, None)
+        note_error(t, x, program, scope, attempt, None, is_lost=True)
         note_doubt(t, x, program, scope, attempt, None)
         report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
         return

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import (
     UNKNOWN_OUTCOME,
@@ -31,6 +33,8 @@ from node.feature_levels import (
 )
 from node.language.messages import StepError
 
+REPEATABLE_S: Final = 23 * 3600
+"""How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""
 _NOT_SENT: Final = frozenset(
     {
         "limit_exceeded",
@@ -159,15 +163,26 @@ def retained_key(x: Execution, program: Program, scope: Scope, segment: int) -> 
 
 
 def note_error(
-    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError | None,
+    *,
+    is_lost: bool = False,
 ) -> None:
-    """Record a write as in doubt unless its error proves a refusal. `error` is None if the attempt was interrupted."""
+    """Record a write as in doubt unless its error proves a refusal. `error` is None if the attempt was interrupted.
+
+    A loss may be noticed only after a long outage, so the doubt then dates from when the attempt became ready.
+    """
     if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
         return
     step = program.last_steps[attempt.segment]
     if error is None or leaves_doubt(t.state.level, program, attempt, error):
         earlier = in_doubt_write(x, program, scope, attempt.segment)
-        since = earlier.since if earlier is not None else t.now if t.state.level >= LEVEL_0_24 else 0.0
+        sent_at = attempt.since if is_lost else t.now
+        since = earlier.since if earlier is not None else sent_at if t.state.level >= LEVEL_0_24 else 0.0
         write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt), since)
         retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
         attempt.is_unsure = True
@@ -175,6 +190,32 @@ def note_error(
             register_compensation(t, x, program, scope, attempt)
     else:
         retain_key(t, x, program, scope, attempt, error)
+
+
+def repeat_expiry(x: Execution, program: Program, scope: Scope, attempt: Attempt) -> float:
+    """Return when the attempt expires if it is an automatic repeat of an in-doubt write, and otherwise 0."""
+    write = in_doubt_write(x, program, scope, attempt.segment) if attempt.lost else None
+    return 0.0 if write is None else write.repeat_until
+
+
+def allow_repeat(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, expiry: float
+) -> bool:
+    """Record when an automatic repeat of the failed write expires. Return False if it already has.
+
+    `expiry` is the `repeat_expiry` of the attempt before it failed.
+    """
+    write = in_doubt_write(x, program, scope, attempt.segment)
+    if t.state.level < LEVEL_0_24 or write is None:
+        return True
+    if not expiry:
+        # Only a person or a retry policy sends a write that is too old, and that starts a new period.
+        is_renewed = attempt.since >= write.since + REPEATABLE_S
+        expiry = (attempt.since if is_renewed else write.since) + REPEATABLE_S
+    if t.now >= expiry:
+        return False
+    retry_state_of(x).in_doubt[place_key(write.step, write.path)] = replace(write, repeat_until=expiry)
+    return True
 
 
 def retain_key(

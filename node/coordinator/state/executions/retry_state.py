@@ -16,6 +16,7 @@ class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False, omit_defaults
     path: tuple[int, ...]
     key_suffix: str  # the part of its idempotency key that follows the step ID and the loop path
     since: float = 0.0  # when its key was first sent without a known outcome; from feature level 21
+    repeat_until: float = 0.0  # when its pending automatic repeat expires; 0: none. From feature level 21
 
 
 class RetainedKey(Struct, array_like=True, frozen=True, gc=False):
