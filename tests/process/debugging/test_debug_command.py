@@ -239,7 +239,7 @@ def test_a_fork_from_the_debugger_sends_the_writes_that_its_dry_run_listed(
     (tmp_path / "fixed.json").write_text(json.dumps(fixed))
     fork = f"""fork --workflow {tmp_path}/fixed.json --result 'convert[2]={{"item": "soap", "euros": 90}}'"""
     before = len(five.services.calls)
-    lines = f"first {FAULTS['loop'].shows}", f"{fork} --dry-run", f"{fork} --paused"
+    lines = f"first {FAULTS['loop'].shows}", f"{fork} --dry-run", f"{fork} --paused --yes"
     _, forecast, [forked] = json_responses(five.node, five.ids["loop"], *lines)
     assert [each["step"] for each in forecast["writes_again"]] == ["load"]
     assert (forked["status"], len(five.services.calls)) == ("paused", before)

@@ -38,7 +38,8 @@ def events(who, execution):
 
 def fork_in_iteration(who, execution, index, **more):
     """Fork the execution just after the write of iteration `index`."""
-    return who.send("POST", at(execution, "/fork"), {"from_step": "echo", "path": [index]} | more)
+    body = {"from_step": "echo", "path": [index], "repeat_writes": True}
+    return who.send("POST", at(execution, "/fork"), body | more)
 
 
 def counted(folder, **more):
