@@ -56,8 +56,11 @@ class ProjectPackages(WorkflowValidator):
         self._descriptions: dict[str, PackageDescription] = {}  # a cache for stored packages, by pin
         self._code: dict[str, PackageDescription] = {}  # the packages of the code workflows, by name
 
-    async def plan(self) -> None:
-        """Plan the packages, and pin the current version of the code in the workflows."""
+    async def plan(self, owned: Collection[str] = ()) -> None:
+        """Plan the packages, and pin the current version of the code in the workflows.
+
+        `owned` has the names of the packages that the project has deployed before.
+        """
         files = self._files
         used: dict[Kind, set[str]] = {
             "steps": {name for file in files.workflows.files.values() for name in self._step_types(file)},
@@ -71,6 +74,8 @@ class ProjectPackages(WorkflowValidator):
         codes = [files.steps] if files.steps and files.config.name else files.scripts
         if codes or files.config.integrations or any(used.values()):
             self._stored = await self.client.packages.list()
+        if codes == [files.steps] and codes[0].package not in owned:
+            codes = [await self._under_earlier_name(codes[0], owned)]
         steps = [item for code in codes for item in await self._plan_code(code)]
         self._plan_integrations(used)
         self.items += steps
@@ -144,6 +149,23 @@ class ProjectPackages(WorkflowValidator):
         return self._descriptions[package.pin]
 
     # --- Python code
+
+    async def _under_earlier_name(self, code: CodePackage, owned: Collection[str]) -> CodePackage:
+        """Keep a renamed project's code in its earlier package, which has the names of its steps and their history."""
+        if not (earlier := [each for each in self._stored if each.name in owned]):
+            return code
+        try:
+            names = _declared_names(await asyncio.to_thread(steps_package.describe, code, "0"))
+        except StepsInvalid:  # Planning reports it.
+            return code
+        if not (name := next((each.name for each in earlier if names & _declared_names(each)), "")):
+            return code
+        workflows = self._files.workflows.files
+        for id, file in workflows.items():
+            if file.package == code.package:
+                workflows[id] = replace(file, package=name)
+        self._own_name, self._files.steps = name, replace(code, package=name)
+        return self._files.steps
 
     async def _plan_code(self, code: CodePackage) -> list[ResourceItem]:
         stored = [each for each in self._stored if each.name == code.package]

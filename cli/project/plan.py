@@ -83,7 +83,7 @@ class _ProjectPlanner:
 
     async def make(self, options: FolderSyncOptions) -> SyncPlan:
         plan, packages = self._plan, self._packages
-        await packages.plan()
+        await packages.plan(self._owners.own("steps"))
         await self._find_missing_secrets()
         plan.before += packages.items
         await self._plan_connections(options)

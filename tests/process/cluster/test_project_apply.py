@@ -105,6 +105,21 @@ def test_a_project_runs_on_three_nodes_and_a_step_changes_while_one_is_dead(tmp_
             )
 
 
+def test_a_renamed_project_keeps_its_code_but_another_project_cannot_take_it(node: EmbeddedNode) -> None:
+    code = "from thaiyyal import workflow\n\n@workflow('one')\nasync def one(ctx):\n    return 1\n"
+    write({"workflows/one.py": code})
+    ok(node.cli("apply"))
+    write({"thaiyyal.toml": 'name = "store"'})
+    assert 'set name = "shop"' in node.cli("apply").stderr
+    write({"thaiyyal.toml": 'name = "store"\nid = "shop"', "steps/_rates.py": "RATE = 2"})
+    ok(node.cli("apply", "--prune"))
+    ok(node.cli("plan", "--check"))
+    with node.client() as client:
+        assert client.run(workflow_id="tax").final_output == 20
+        assert client.run(workflow_id="one").final_output == 1
+        assert {each.name for each in client.packages.list()} == {"project-shop"}
+
+
 def test_a_workflow_is_checked_against_steps_that_the_cluster_lacks(node: EmbeddedNode) -> None:
     write({"workflows/tax.json": flow("shop.tax", net="ten")})
     done = node.cli("apply")
