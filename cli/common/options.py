@@ -294,7 +294,7 @@ def confirm(question: str, yes: bool, *, flag: str = "--yes", word: str = "") ->
         return
     if not can_ask():
         why = "--json does not prompt" if os.isatty(0) else "There is no terminal to prompt on"
-        raise click.UsageError(f"{question} {why}; add {flag} to confirm.")
+        raise exits.Stop(f"{question} {why}; add {flag} to confirm.", exits.USAGE)
     if word:
         prompt = f"{question} Type {word} to continue"
         is_confirmed = click.prompt(prompt, err=True, default="", show_default=False) == word

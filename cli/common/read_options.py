@@ -13,6 +13,7 @@ import click
 
 from cli.common.approval_options import is_mutating_command
 from cli.common.options import Command
+from cli.ui.hints import NODE_OPTION_KEY, RESPONDER_KEY
 from cli.ui.output import note
 from cli.ui.wait_notices import explained_waits
 from thaiyyal.client import Client
@@ -70,7 +71,11 @@ async def open_client(addresses: list[str], **options: Any) -> AsyncIterator[Cli
         Client(addresses, why=meta.get(_WHY), **options) as client,
         explained_waits(client, token=options.get("token")),
     ):
-        yield client
+        try:
+            yield client
+        finally:
+            if len(meta.get(NODE_OPTION_KEY, ())) > 1 and client.last_responder in meta[NODE_OPTION_KEY]:
+                meta[RESPONDER_KEY] = [client.last_responder]
     if context is not None and client.needs_reason and meta.get(_WHY, "") is None and _HINTED not in meta:
         meta[_HINTED] = True
         context.call_on_close(

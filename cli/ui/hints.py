@@ -20,6 +20,8 @@ ARGUMENTS_KEY: Final = "cli.ui.hints.typed"
 """The click context key for the arguments of the current command."""
 NODE_OPTION_KEY: Final = "cli.ui.hints.asked"
 """The click context key for the value of `--node`. It outlives the command, so error handlers can read it."""
+RESPONDER_KEY: Final = "cli.ui.hints.responder"
+"""The click context key for a list with the one address of `--node` that has responded, which shortens hints."""
 
 # Commands that already have --node do not match.
 _COMMAND: Final = re.compile(r"(?<![\w/=-])thaiyyal-node((?: [a-z]+(?:-[a-z]+)*)+)(?!.* --node)")
@@ -61,7 +63,7 @@ def _with_node(text: str, addresses: Sequence[str] | None) -> str:
     context = click.get_current_context(silent=True)
     if context is None:
         return text
-    addresses = addresses or context.meta.get(NODE_OPTION_KEY)
+    addresses = addresses or context.meta.get(RESPONDER_KEY) or context.meta.get(NODE_OPTION_KEY)
     if addresses is None:
         return text
     node = shlex.quote(",".join(address.removeprefix("http://") for address in addresses))

@@ -87,3 +87,4 @@ def test_a_command_refuses_without_yes_if_it_cannot_ask(tenant, monkeypatch, pat
     done = run_cli(*words, *["--json"] * is_json, node=tenant.node, stdin="y\n")
 
     assert (done.returncode, "add --yes" in done.stderr) == (2, True), done.stderr
+    assert "Usage:" not in done.stderr

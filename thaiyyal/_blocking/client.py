@@ -196,6 +196,11 @@ class SyncClient(BlockingClient):
         """Whether a response had masked values that the client would have seen if it had passed `why`."""
         return self._calls.needs_reason
 
+    @property
+    def last_responder(self) -> str:
+        """The configured address that has responded most recently, or "" if none has."""
+        return self._calls.last_responder
+
     def start(
         self,
         workflow: Mapping[str, Any] | str | bytes | None = None,

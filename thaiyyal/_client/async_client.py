@@ -209,6 +209,11 @@ class Client:
         """Whether a response had masked values that the client would have seen if it had passed `why`."""
         return self._connection.owes_reason
 
+    @property
+    def last_responder(self) -> str:
+        """The configured address that has responded most recently, or "" if none has."""
+        return self._connection.last_responder
+
     async def close(self) -> None:
         """Close all connections."""
         await self._connection.close()

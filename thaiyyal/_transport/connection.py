@@ -153,6 +153,11 @@ class ClusterConnection:
         """The configured addresses, in the form that `normalize_address` returns."""
         return self._addresses.all
 
+    @property
+    def last_responder(self) -> str:
+        """The address that has responded most recently, or "" if none has."""
+        return self._addresses.last_responder
+
     async def call_with_token(self, token: str, method: str, path: str) -> None:
         """Send a request with another token than this connection's, and try each address at most once."""
         once = RetrySettings(attempts_max=len(self.addresses), response_timeout_s=5.0)
@@ -295,6 +300,8 @@ class ClusterConnection:
             except (ApiError, ApprovalRequired):
                 if address not in self._addresses.all:
                     self._record_response(address, candidates)
+                else:
+                    self._addresses.last_responder = address
                 raise
             else:
                 self._record_response(address, candidates)
@@ -837,6 +844,7 @@ class AddressSelector:
         self.all = tuple(dict.fromkeys(addresses))
         self._cooldown_s = rest_s
         self._current = 0
+        self.last_responder = ""
         self._cooldown_until = dict.fromkeys(self.all, 0.0)
 
     def __len__(self) -> int:
@@ -863,6 +871,7 @@ class AddressSelector:
     def answered(self, address: str) -> None:
         """End the cooldown of an address."""
         self._cooldown_until[address] = 0.0
+        self.last_responder = address
 
 
 def retry_delay_s(failures: int, settings: RetrySettings, chance: float) -> float:

@@ -198,8 +198,8 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "path_required": ProblemKind(
         409,
         "The decision must specify its loop iteration",
-        "Read the request with `thaiyyal-node approvals show ID/STEP@PATH`. Then send the decision with `--path` "
-        "(`step` and `path` in the API).",
+        "Read the request with `thaiyyal-node approvals show ID/STEP@PATH`. Then decide with that `ID/STEP@PATH`, "
+        "or with `--path` in `executions signal` (`step` and `path` in the API).",
     ),
     "would_write": ProblemKind(
         409,

@@ -50,6 +50,7 @@ def test_a_retry_of_several_executions_continues_only_those_that_need_no_consent
 
 def test_a_skip_needs_consent_only_for_the_other_writes(shop):
     own = shop.failed(shop.order("own", 504))
+    assert shop.client.why(own)["to_change"].endswith(f"executions retry {own} --resend-unknown")
     assert status(shop, shop.client.skip(own, "pay", {}).id) == "completed"
     waits = step("waits", "wait_signal", name="go")
     id = shop.client.start(

@@ -10,7 +10,7 @@ import pytest
 from node.coordinator.operations import ForkOperation, RetryOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.decisions import waiting_for
-from node.errors import Conflict
+from node.errors import Conflict, RequestInvalid
 from node.feature_levels import LEVEL_0_23
 from node.features.executions.control.queries import operate
 from node.language import codec
@@ -71,6 +71,8 @@ async def test_a_repeated_decision_is_refused_and_the_next_round_waits(
         await until(lambda: paths(it, id) == [second])
         with refused("path_required"):
             await send(it, id, NAME, YES, ANN)
+        with pytest.raises(RequestInvalid, match="was already decided"):
+            await send(it, id, NAME, YES, ANN, at=("boss", (0,) * len(second)))
         assert (await send(it, id, NAME, NO, ANN, at=("boss", second))).signal.taken
 
 

@@ -461,6 +461,12 @@ async def test_rejected_inputs_are_reported_in_command_line_syntax(
     assert err.splitlines()[-1] == transcribed("--input", "quantity=VALUE")
 
 
+async def test_a_hint_names_only_the_node_that_responded(served: Served, command: Command) -> None:
+    node = served.address.removeprefix("http://")
+    _, _, err = await command("get", "nope", "--node", f"{node},{node.replace('127.0.0.1', 'localhost')}")
+    assert f"`THAIYYAL_NODE={node} thaiyyal-node executions list`" in err
+
+
 async def test_an_unknown_execution_is_exit_status_4(served: Served, command: Command) -> None:
     for name in ("get", "watch", "history", "cancel"):
         status, _, err = await command(name, "nope", "--node", served.address)

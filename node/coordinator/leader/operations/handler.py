@@ -210,8 +210,9 @@ class OperationHandler:
                 f"inputs, run `{start_again_command(ended, Program(plan))}`"
             )
         if ended.status != "failed":
+            advice = "" if ended.status == "completed" else " (fork it instead)"
             raise Conflict(
-                f"execution {id} is {ended.status}; only a failed execution can be retried (fork it instead)"
+                f"execution {id} is {ended.status}; only a failed execution can be retried{advice}"
             )
         check_not_refused(ended)
         if len(ended.journal) > self._settings.limits.journal_max:

@@ -54,6 +54,7 @@ from node.coordinator.run.approvals.decisions import (
 )
 from node.coordinator.run.interventions.operation_rules import ended_text
 from node.coordinator.run.lifecycle.idempotency_keys import first_receiver, reused_signal_key
+from node.coordinator.state.executions.approval_request import DECIDED
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.key_index import business_key_of
@@ -224,7 +225,12 @@ class SignalHandler:
             now = [(scope, one) for scope, one in now if one.segment in meant and scope.path == at[1]]
             if not now:
                 step = at[0] + "".join(f"[{index}]" for index in at[1])
-                text = f"step {step} of execution {x.id} is not currently waiting for signal {name}"
+                is_decided = any(
+                    each.segment in meant and (each.path, each.signal, each.status) == (at[1], name, DECIDED)
+                    for each in x.closed or ()
+                )
+                why = "was already decided" if is_decided else f"is not currently waiting for signal {name}"
+                text = f"step {step} of execution {x.id} {why}"
                 raise RequestInvalid(text, code="not_waiting", status=409)
         elif now:
             now = _unambiguous(x, program, name, now)

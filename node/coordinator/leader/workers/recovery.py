@@ -163,7 +163,7 @@ class AttemptRecovery:
             return
         writes = ready.program.writes[ready.attempt.segment]
         if ready.attempt.stage == Stage.ACTIVE and (writes or not is_current(ready)):
-            reason = "the coordinator changed while the step may have been running"
+            reason = "the leader changed while the step may have been running"
             self._proposer.submit(c.Lost(*key, "coordinator_changed", reason, False), receipt=receipt)
             return
         self._dispatcher.push(ready)

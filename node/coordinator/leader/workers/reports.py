@@ -229,7 +229,7 @@ class ReportHandler:
             if self._scheduler.knows(key) or self._runs_at_source(key):
                 return None  # It is queued or runs elsewhere.
             if not silent and not self._requires_heartbeats(key):
-                reason = "the step was stopped while the coordinator changed"
+                reason = "the step was stopped while the leader changed"
                 self._submit(
                     c.Lost(*key, "coordinator_changed", reason, False, details, node, held_us),
                     receipt=receipt,

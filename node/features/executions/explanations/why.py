@@ -74,7 +74,11 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
             _explain_live(state, x, LeaderView(coordinator), status),
             state.definitions[x.plan].program,
         )
-    return with_writes(why, await report_writes(coordinator, x, program))
+    report = await report_writes(coordinator, x, program)
+    if report.resent and why.to_change == f"thaiyyal-node executions retry {x.id}":
+        advice = f"check the service; if no in-doubt write took effect: {why.to_change} --resend-unknown"
+        why = replace(why, to_change=advice)
+    return with_writes(why, report)
 
 
 def _explain_live(state: State, x: Execution, view: LeaderView, status: Status) -> ExecutionExplanation:
