@@ -84,6 +84,7 @@ class HealthFacts:
     suspended: Sequence[str] = ()  # the IDs of suspended API tokens and temporary grants
     egress_log: step_checks.EgressLogResponse | None = None  # Includes recent denials.
     audit: Mapping[str, Any] | None = None
+    encryption: Mapping[str, Any] | None = None
     streams: Sequence[Mapping[str, Any]] = ()  # Audit streams.
     analytics: analytics_health.AnalyticsHealth = field(default_factory=analytics_health.AnalyticsHealth)
     disk: tuple[int, int] | None = None  # (free, total) bytes, if the data directory is local.
@@ -114,6 +115,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
             leads = cluster.leader_id is not None
             blockers = await blocker_checks.gather(client) if leads else None
             version_problems = await version_checks.gather(client) if leads else None
+            encryption = await _encryption(client, members, status) if leads else None
             suspended = await _suspended(client) if leads else ()
             analytics = await analytics_health.gather(client) if leads else analytics_health.AnalyticsHealth()
     except ClientError as error:
@@ -143,6 +145,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
         urgent=[each for each in requests if each.urgent],
         egress_log=egress_log,
         audit=audit,
+        encryption=encryption,
         streams=streams,
         analytics=analytics,
         statuses=statuses,
@@ -189,6 +192,18 @@ async def _suspended(client: Client) -> Sequence[str]:
 async def _egress_log(client: Client) -> step_checks.EgressLogResponse | None:
     try:
         return await client.access.egress_log(since_s=step_checks.DENIAL_WINDOW_S, refused=True)
+    except ApiError:
+        return None
+
+
+async def _encryption(
+    client: Client, members: Sequence[Member], status: Mapping[str, Any]
+) -> Mapping[str, Any] | None:
+    """Return the node's master keys, or None if the caller may not see them or the node is a witness."""
+    if any(each.id == status.get("node_id") and each.role == "witness" for each in members):
+        return None
+    try:
+        return await client.cluster.encryption()
     except ApiError:
         return None
 
@@ -267,6 +282,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
         _check_rescued_attempts(facts),
         _check_members(facts),
         _check_certificates(facts),
+        *_check_master_keys(facts),
         _check_versions(facts),
         _check_python(facts),
         step_checks.check_python_steps(facts.statuses, facts.egress_log, facts.packages),
@@ -449,6 +465,17 @@ def _check_members(facts: HealthFacts) -> HealthFinding:
 def _check_key_rotation(cluster: Cluster) -> HealthFinding:
     advice = "The rotation continues automatically. An offline node must come back or be removed before it can finish."
     return HealthFinding("keys", "warn" if "(away)" in cluster.trust else "ok", cluster.trust, advice)
+
+
+def _check_master_keys(facts: HealthFacts) -> list[HealthFinding]:
+    keys = facts.encryption
+    if keys is None or not (missing := sorted(set(keys["in_use"]) - set(keys["master_keys"]))):
+        return []
+    text = f"the data is encrypted with the master key {', '.join(missing)}, which this node lacks"
+    advice = (
+        "Restart the node with --master-key-file and the cluster's existing key. A new key cannot decrypt it."
+    )
+    return [HealthFinding("master key", "fail", text, advice)]
 
 
 def _check_certificates(facts: HealthFacts) -> HealthFinding:

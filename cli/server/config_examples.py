@@ -24,7 +24,7 @@ _PRODUCTION_HEADER: Final = """\
 #
 # 1. Copy this file to /etc/thaiyyal-node/config.toml on each machine, and set `advertise` there.
 # 2. Create one master key, copy it to each machine, and set `master_key_file`. Store a copy in a safe place.
-#      (umask 077; thaiyyal-node cluster encryption create-key > master.key)
+#      (umask 077; set -C; thaiyyal-node cluster encryption create-key > master.key)
 # 3. Start the first node, and create a join token on its machine:
 #      thaiyyal-node start
 #      thaiyyal-node cluster tokens create --uses 2

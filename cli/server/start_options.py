@@ -193,7 +193,7 @@ def _runner_user(context: click.Context, option: click.Parameter, name: str | No
 
 def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any:
     """Load the master keys. Raises `exits.Stop`, whose message never includes a key."""
-    from node.identity.master_keys import VARIABLE, MasterKeyInvalid, read_master_keys
+    from node.identity.master_keys import KEY_ADVICE, VARIABLE, MasterKeyInvalid, read_master_keys
 
     try:
         keys = read_master_keys(file=file, command=command, environment=os.environ)
@@ -202,9 +202,7 @@ def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any
     os.environ.pop(VARIABLE, None)  # Child processes must not inherit it.
     if keys is None and needed:
         raise exits.Stop(
-            "--encrypt-payloads needs a master key. Create one with "
-            "`thaiyyal-node cluster encryption create-key > master.key`, store a copy in a safe place, and start "
-            "every node with --master-key-file master.key",
+            f"--encrypt-payloads needs a master key. {KEY_ADVICE}",
             exits.USAGE,
         )
     return keys

@@ -29,7 +29,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.vault import UNENCRYPTED_KINDS, RowKind, VaultRow
 from node.errors import Conflict, RequestInvalid, Unavailable
-from node.identity.master_keys import ID_BYTES, MasterKeyInvalid, MasterKeys
+from node.identity.master_keys import ID_BYTES, KEY_ADVICE, MasterKeyInvalid, MasterKeys
 from node.json_fields import Count, JsonName, NullIfEmpty, Timestamp
 from node.values import signed_links
 from node.values.encryption import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, TenantEncryptor, TenantKeys
@@ -344,8 +344,13 @@ class VaultManager(VaultRows):
     def _unwrap(self, tenant: str, kind: RowKind, name: str, value: bytes) -> bytes:
         if _is_plain(tenant, value):
             return value
-        if self._masters is None:
+        if self._is_keyless_witness:
             raise KeyMissing(self._no_master)
+        if self._masters is None:
+            raise KeyMissing(
+                "this node has no master key, but the data is encrypted. Start the node with --master-key-file and "
+                "the cluster's existing key; a new key cannot decrypt the data"
+            )
         try:
             return self._masters.unwrap(f"{kind}/{name}/{tenant}", value)
         except MasterKeyInvalid as error:
@@ -423,7 +428,4 @@ _AT_WITNESS: Final = (
     "this node is a witness without the master key, so it cannot accept or return data that may be "
     "encrypted; use another node (`thaiyyal-node cluster members` lists them)"
 )
-_NO_MASTER: Final = (
-    "this node has no master key. Create one with `thaiyyal-node cluster encryption create-key > master.key`, "
-    "and start every node with --master-key-file master.key"
-)
+_NO_MASTER: Final = f"this node has no master key. {KEY_ADVICE}"

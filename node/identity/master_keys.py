@@ -25,6 +25,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 KEY_BYTES: Final = 32
 ID_BYTES: Final = 4
 VARIABLE: Final = "THAIYYAL_MASTER_KEY"
+KEY_ADVICE: Final = (  # `set -C` stops the shell from overwriting a key.
+    "Start every node with --master-key-file master.key. If the cluster has never had a key, create one with "
+    "`(umask 077; set -C; thaiyyal-node cluster encryption create-key > master.key)`, and store a copy in a safe place"
+)
 KEYS_MAX: Final = 100
 TEXT_BYTES_MAX: Final = 64 * 1024
 COMMAND_TIMEOUT_S: Final = 30.0

@@ -14,6 +14,7 @@ from thaiyyal.api.cluster import (
     ClusterPause,
     JoinToken,
     Member,
+    PendingPeriod,
     PendingWrites,
     TokenRole,
 )
@@ -106,12 +107,32 @@ class SyncCluster(BlockingCalls):
         """List all executions of a paused partition that would send a write once it is resumed."""
         return self._wait(self._calls.pending_writes(partition=partition))
 
-    def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
+    def pending_periods(self, *, partition: str = "default") -> tuple[PendingPeriod, ...]:
+        """List the past periods that the schedules of a paused partition would cover once it is resumed."""
+        return self._wait(self._calls.pending_periods(partition=partition))
+
+    def resume(
+        self,
+        *,
+        repeat_writes: bool = False,
+        skip_periods: Mapping[tuple[str, str], str] | None = None,
+        ignore_missing_key: bool = False,
+        partition: str | None = None,
+    ) -> ClusterPause:
         """Resume a restored or recovered cluster, or one partition, and return what is still paused.
 
-        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`.
+        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`, or
+        `pending_periods` that `skip_periods` does not name. That maps (tenant, schedule) to the end of the last period
+        that the old cluster has covered. Without `ignore_missing_key`, the node must have the data's master keys.
         """
-        return self._wait(self._calls.resume(repeat_writes=repeat_writes, partition=partition))
+        return self._wait(
+            self._calls.resume(
+                repeat_writes=repeat_writes,
+                skip_periods=skip_periods,
+                ignore_missing_key=ignore_missing_key,
+                partition=partition,
+            )
+        )
 
     def backup(
         self,

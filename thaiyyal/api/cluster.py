@@ -148,13 +148,27 @@ class ClusterPause:
 
 @dataclass(frozen=True, slots=True)
 class PendingWrites:
-    """An execution of a paused cluster, with the writes that it would send next."""
+    """An execution of a paused cluster, with the writes that it can still reach.
+
+    If it was `started_during_pause`, the old cluster may have handled the same request under other idempotency keys.
+    """
 
     id: str
     tenant: str
     workflow_id: str | None
     created_at: str
     steps: tuple[str, ...]
+    started_during_pause: bool
+
+
+@dataclass(frozen=True, slots=True)
+class PendingPeriod:
+    """A period that a schedule of a paused cluster would cover through `schedule.since`."""
+
+    tenant: str
+    schedule: str
+    since: str
+    until: str
 
 
 @with_old_names("ClusterCalls")
@@ -277,12 +291,36 @@ class ClusterCalls:
         query = {"partition": partition, "limit": "500"}
         return decode_all(PendingWrites, await all_items(self._connection, "/v1/cluster/pause/writes", query))
 
-    async def resume(self, *, repeat_writes: bool = False, partition: str | None = None) -> ClusterPause:
+    async def pending_periods(self, *, partition: str = "default") -> tuple[PendingPeriod, ...]:
+        """List the past periods that the schedules of a paused partition would cover once it is resumed."""
+        query = {"partition": partition, "limit": "500"}
+        return decode_all(
+            PendingPeriod, await all_items(self._connection, "/v1/cluster/pause/periods", query)
+        )
+
+    async def resume(
+        self,
+        *,
+        repeat_writes: bool = False,
+        skip_periods: Mapping[tuple[str, str], str] | None = None,
+        ignore_missing_key: bool = False,
+        partition: str | None = None,
+    ) -> ClusterPause:
         """Resume a restored or recovered cluster, or one partition, and return what is still paused.
 
-        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`.
+        Without `repeat_writes`, the call fails with `consent_required` if there are `pending_writes`, or
+        `pending_periods` that `skip_periods` does not name. That maps (tenant, schedule) to the end of the last period
+        that the old cluster has covered. Without `ignore_missing_key`, the node must have the data's master keys.
         """
-        body = {"repeat_writes": repeat_writes, "partition": partition}
+        body = {
+            "repeat_writes": repeat_writes,
+            "skip_periods": [
+                {"tenant": tenant, "schedule": name, "until": until}
+                for (tenant, name), until in (skip_periods or {}).items()
+            ],
+            "ignore_missing_key": ignore_missing_key,
+            "partition": partition,
+        }
         return decode(ClusterPause, await self._connection.call("POST", "/v1/cluster/resume", body=body))
 
     def backup(

@@ -1,8 +1,9 @@
 """Create the data directory of a new cluster from a backup. FILE is verified before anything is written.
 
-The command lists what it restored and what it did not. Start the cluster with `start --data-dir DIR`, and join the
-other nodes with new join tokens. Executions and triggers are paused until an admin runs `cluster resume`, so you can
-safely test a restore. API tokens and temporary grants are suspended until an admin runs `access reactivate`.
+The command lists what it restored and what it did not. Start the cluster with `start --data-dir DIR` and the old node's
+options, including its master key. Join the other nodes with new join tokens. Executions and triggers are paused until
+an admin runs `cluster resume`, so you can safely test a restore. API tokens and temporary grants are suspended until an
+admin runs `access reactivate`.
 
 Personal data needs a key file. Use the newest one, so that erased data does not come back.
 
@@ -104,7 +105,11 @@ def command(
     if not check:
         if (restored := found.header.partition).number:
             note(_partition_note(restored, is_member=is_member))
-        note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}")
+        note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))} OPTIONS")
+        note(
+            "OPTIONS are those of the old node, such as --config, --master-key-file and --allow-http, except --join; "
+            "the backup does not contain them"
+        )
         note("unless this is only a test, continue its work with: thaiyyal-node cluster resume")
         if any(item.status == "suspended" for item in items):
             note(

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import AsyncIterator
+from datetime import datetime
 from io import BytesIO
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from msgspec import Struct
 
@@ -24,17 +25,35 @@ from node.api.shared.partitions import (
 )
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
-from node.errors import Conflict, ConsentRequired, NotFound, OutsideRegion, Overloaded, ThaiyyalError
+from node.cluster.rpc.queries import Query
+from node.errors import (
+    Conflict,
+    ConsentRequired,
+    NotFound,
+    OutsideRegion,
+    Overloaded,
+    RequestInvalid,
+    ThaiyyalError,
+)
 from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.features.backup.cluster_stream import ClusterBackup
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
 from node.features.backup.next_writes import PendingWrites
-from node.features.backup.queries import GetPause, ListPendingWrites, PausedPartition, ResumeClusterMutation
-from node.json_fields import Doc, Envelope
+from node.features.backup.queries import (
+    GetPause,
+    ListPendingPeriods,
+    ListPendingWrites,
+    PausedPartition,
+    ResumeClusterMutation,
+)
+from node.features.triggers.runs.after_restore import PendingPeriod
+from node.json_fields import Doc, Envelope, TimeText
 from node.pages import Page
 from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
 
 TAG: Final = "cluster"
+T = TypeVar("T")
+_PERIODS_AT_ONCE: Final = 500
 
 log = logging.getLogger(__name__)
 
@@ -46,17 +65,30 @@ class ClusterPause(Struct, frozen=True):
     unavailable_partitions: UnavailablePartitions = ()
 
 
+class SkippedPeriod(Struct, frozen=True, forbid_unknown_fields=True):
+    """A schedule whose periods the old cluster has covered up to the time `until`."""
+
+    schedule: str
+    until: TimeText
+    tenant: str = "default"
+
+
 class ResumeClusterBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/cluster/resume`.
 
-    `repeat_writes` accepts that the listed executions send their writes, even if the old cluster has sent them too.
-    Without `partition`, all partitions are resumed.
+    `repeat_writes` accepts that the listed executions send their writes, and that the listed schedules cover their
+    periods, even if the old cluster has done so too. `skip_periods` moves the `schedule.since` of listed schedules
+    forward. `ignore_missing_key` accepts that encrypted data is unreadable. Without `partition`, all partitions are
+    resumed.
     """
 
     repeat_writes: bool = False
     partition: str | None = None
+    skip_periods: list[SkippedPeriod] = []
+    ignore_missing_key: bool = False
 
 
+PendingPeriodsPage = Annotated[Page[PendingPeriod], Envelope("PendingPeriodsPage", "items")]
 PendingWritesPage = Annotated[Page[PendingWrites], Envelope("PendingWritesPage", "items")]
 
 
@@ -97,10 +129,34 @@ async def pending_writes(
     _check_known(call, partition)
     if call.node.level() < LEVEL_0_24:
         return Page([], None)
-    return await _writes_in(call, partition, ListPendingWrites(limit, int(cursor or 0)))
+    return await _query_in(call, partition, ListPendingWrites(limit, int(cursor or 0)))
 
 
-async def _writes_in(call: Call, partition: str, query: ListPendingWrites) -> Page[PendingWrites]:
+@Route(
+    "GET /v1/cluster/pause/periods",
+    "listPendingPeriods",
+    Permission.CLUSTER_ADMIN,
+    problems=(400, 404, 503),
+    is_dry_run=True,
+)
+async def pending_periods(
+    call: Call,
+    *,
+    partition: Annotated[str, Doc("The paused partition.")] = DEFAULT_PARTITION,
+    limit: Limit = 100,
+    cursor: Cursor = None,
+) -> PendingPeriodsPage:
+    """List the periods that the schedules of a paused partition will cover through `schedule.since`.
+
+    The old cluster may have covered these periods after the backup.
+    """
+    _check_known(call, partition)
+    if call.node.level() < LEVEL_0_24:
+        return Page([], None)
+    return await _query_in(call, partition, ListPendingPeriods(limit, cursor or ""))
+
+
+async def _query_in(call: Call, partition: str, query: Query[T]) -> T:
     if not call.node.partitions.directory.partitions:
         return await call.call_leader(query)
     results = await gather_partitions(call, [partition], lambda name: query_partition(call, name, query))
@@ -117,18 +173,28 @@ async def _writes_in(call: Call, partition: str, query: ListPendingWrites) -> Pa
 async def resume(call: Call, body: ResumeClusterBody) -> ClusterPause:
     """Resume the executions and triggers of a restored or recovered cluster, and list what is still paused.
 
-    If an execution would send a write, the response is 409 with the code `consent_required`, unless `repeat_writes` is
-    set. A partition whose data must stay within some regions is resumed only by a node in one of them.
+    If an execution would send a write, or a schedule would cover a past period, the response is 409 with the code
+    `consent_required`, unless `repeat_writes` is set. If the node lacks a master key that the data needs, the code is
+    `master_key_needed`. A partition whose data must stay within some regions is resumed only by a node in one of them.
     """
     if body.partition is not None:
         _check_known(call, body.partition)
     names = [each.name for each in (await _pause_of(call)).paused if body.partition in (None, each.name)]
+    if names and not body.ignore_missing_key:
+        await _refuse_missing_key(call)
+    periods = {name: await _periods_in(call, name) for name in names}
+    skipped = _skipped_times(body, [each for found in periods.values() for each in found]) if names else {}
     for name in () if body.repeat_writes else names:
         await _refuse_pending_writes(call, name)
+        _refuse_pending_periods(periods[name], skipped)
     for name in reversed(names):  # `default` is last, because leaving it claims a change request.
         with contextlib.suppress(OutsideRegion):
             call = await call.in_partition(name)
-            await call.call_leader(ResumeClusterMutation())
+            if name != DEFAULT_PARTITION and not body.ignore_missing_key:
+                await _refuse_missing_key(call)
+            keys = {(each.tenant, each.schedule) for each in periods[name]}
+            own = tuple((*key, time) for key, time in skipped.items() if key in keys)
+            await call.call_leader(ResumeClusterMutation(own))
     return await _pause_of(call)
 
 
@@ -137,10 +203,61 @@ def _check_known(call: Call, partition: str) -> None:
         raise NotFound(unknown_partition_text(partition))
 
 
+async def _refuse_missing_key(call: Call) -> None:
+    keys = await call.node.vault.overview()
+    if missing := sorted(keys.in_use.keys() - set(keys.masters)):
+        text = (
+            f"the data is encrypted with the master key {', '.join(missing)}, which this node lacks, so steps would "
+            "fail. Restart the node with the old cluster's key file. Only if that key is lost, resume with "
+            "--ignore-missing-key (`ignore_missing_key` in the API)"
+        )
+        raise RequestInvalid(text, code="master_key_needed", status=409)
+
+
+async def _periods_in(call: Call, partition: str) -> list[PendingPeriod]:
+    found: list[PendingPeriod] = []
+    cursor: str | None = ""
+    while cursor is not None:
+        page: Page[PendingPeriod] = await _query_in(
+            call, partition, ListPendingPeriods(_PERIODS_AT_ONCE, cursor)
+        )
+        found += page.items
+        cursor = page.cursor
+    return found
+
+
+def _skipped_times(body: ResumeClusterBody, periods: list[PendingPeriod]) -> dict[tuple[str, str], float]:
+    """Validate `skip_periods`, and return its times by tenant and schedule."""
+    listed, times = {(each.tenant, each.schedule): each for each in periods}, {}
+    for each in body.skip_periods:
+        if (period := listed.get(key := (each.tenant, each.schedule))) is None:
+            text = f"schedule {each.schedule!r} of tenant {each.tenant!r} has no period to skip"
+            raise invalid_value("skip_periods", text)
+        try:
+            time = datetime.fromisoformat(each.until)
+        except ValueError:
+            time = None
+        if time is None or time.tzinfo is None or not period.since < time.timestamp() <= period.until:
+            text = f"give a time with an offset, such as Z, within the listed period of {each.schedule!r}"
+            raise invalid_value("skip_periods", text)
+        times[key] = time.timestamp()
+    return times
+
+
+def _refuse_pending_periods(periods: list[PendingPeriod], skipped: dict[tuple[str, str], float]) -> None:
+    for each in periods:
+        if (each.tenant, each.schedule) not in skipped:
+            raise ConsentRequired(
+                f"schedules such as {each.schedule} would cover periods that the old cluster may have covered "
+                "already; review them with GET /v1/cluster/pause/periods",
+                field="repeat_writes",
+            )
+
+
 async def _refuse_pending_writes(call: Call, partition: str) -> None:
-    page = await _writes_in(call, partition, ListPendingWrites(1, 0))
+    page = await _query_in(call, partition, ListPendingWrites(1, 0))
     while not page.items and page.cursor is not None:
-        page = await _writes_in(call, partition, ListPendingWrites(1, int(page.cursor)))
+        page = await _query_in(call, partition, ListPendingWrites(1, int(page.cursor)))
     if page.items:
         raise ConsentRequired(
             f"executions such as {page.items[0].id} would send writes that the old cluster may have sent already; "

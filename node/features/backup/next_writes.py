@@ -1,8 +1,8 @@
-"""Finds the writes that an execution would send next, which the old cluster may have sent after the backup."""
+"""Finds the writes that an execution can still send, which the old cluster may have sent after the backup."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Annotated
 
 from msgspec import Struct
@@ -20,26 +20,29 @@ class PendingWrites(Struct, frozen=True, array_like=True):
     workflow_id: NullIfEmpty[str]
     created_at: Timestamp
     steps: Annotated[
-        list[str],
-        Doc(
-            "The first write or sub-workflow on each remaining path. For a workflow function, all of its writes."
-        ),
+        list[str], Doc("Every write and sub-workflow that it can still reach, including compensations.")
     ]
+    started_during_pause: Annotated[
+        bool,
+        Doc("The start may be a redelivery that the old cluster has handled under other idempotency keys."),
+    ] = False
 
 
 def pending_writes_of(state: State, x: Execution) -> PendingWrites | None:
-    """Return the execution's next writes, or None if it has none or will stay paused.
-
-    Waits and reads are looked through, because the old cluster may have passed them.
-    """
-    if x.paused is not None:
+    """Return the writes that the execution can still reach, or None if it has none or will stay paused."""
+    if x.paused is not None or (pause := state.pause.get(1)) is None:
         return None
     program = state.definitions[x.plan].program
-    found = _first_writes(program, list(_next_segments(program, x))) or _first_writes(
-        program, list(_cleanup_segments(program, x))
-    )
-    steps = [program.last_steps[segment] for segment in found]
-    return PendingWrites(x.id, x.tenant, x.workflow_id, x.created_at, steps) if steps else None
+    ahead = _reachable(program, _next_segments(program, x))
+    cleanup = _reachable(program, _cleanup_segments(program, x, ahead)) - ahead
+    steps = [
+        program.last_steps[segment]
+        for segment in (*sorted(ahead), *sorted(cleanup))
+        if program.writes[segment] or program.last_types[segment] == "sub_workflow"
+    ]
+    if not steps:
+        return None
+    return PendingWrites(x.id, x.tenant, x.workflow_id, x.created_at, steps, x.created_at > pause.since)
 
 
 def _next_segments(program: Program, x: Execution) -> Iterator[int]:
@@ -53,28 +56,26 @@ def _next_segments(program: Program, x: Execution) -> Iterator[int]:
                 yield attempt.segment
 
 
-def _cleanup_segments(program: Program, x: Execution) -> Iterator[int]:
-    """Yield the first segments of the `finally` steps and the compensations, which an overdue timeout would run."""
-    if (saga := x.saga) is None:
-        return
-    due = {each.step for each in saga.entries()}
+def _cleanup_segments(program: Program, x: Execution, ahead: set[int]) -> Iterator[int]:
+    """Yield the first segments of the `finally` steps, and of the compensations of past steps and those `ahead`."""
+    saga = x.saga
+    due = {program.last_steps[segment] for segment in ahead}
+    due.update(each.step for each in (saga.entries() if saga is not None else ()))
+    has_ended = saga is not None and saga.finally_status
     for body in program.handlers:
         undoes = program.bodies[body].undoes
-        if not saga.finally_status if undoes is None else program.plan.step_ids[undoes] in due:
+        if not has_ended if undoes is None else program.plan.step_ids[undoes] in due:
             yield from program.roots.get(body, ())
 
 
-def _first_writes(program: Program, pending: list[int]) -> list[int]:
-    """Follow the edges and loop bodies from the `pending` segments, and return the first write on each path."""
-    seen, found = set[int](), []
+def _reachable(program: Program, first: Iterable[int]) -> set[int]:
+    """Return the segments that edges and loop bodies lead to from the `first` ones, including those."""
+    seen, pending = set[int](), list(first)
     while pending:
         if (segment := pending.pop()) in seen:
             continue
         seen.add(segment)
-        if program.writes[segment] or program.last_types[segment] == "sub_workflow":
-            found.append(segment)
-            continue
         pending += [edge.target for edge in program.edges_out[segment]]
         if (body := program.segments[segment].body) is not None:
             pending += program.roots.get(body, ())
-    return sorted(found)
+    return seen

@@ -12,6 +12,7 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.errors import Conflict
 from node.features.backup.next_writes import PendingWrites, pending_writes_of
 from node.features.backup.state import ResumeCluster
+from node.features.triggers.runs.after_restore import PendingPeriod, pending_period_of, schedule_keys
 from node.json_fields import Timestamp
 from node.pages import Page
 
@@ -62,11 +63,36 @@ class ListPendingWrites(Query[Page[PendingWrites]], frozen=True):
         return Page(items, None)
 
 
+class ListPendingPeriods(Query[Page[PendingPeriod]], frozen=True):
+    """Lists the schedules after the cursor that will cover a period which the old cluster may have covered."""
+
+    method = "engine.pending_periods"
+    allowed_callers = "any node"
+    is_cross_region = True
+    limit: int
+    cursor: str
+
+    async def execute(self, leader: Coordinator) -> Page[PendingPeriod]:
+        state, now, items = leader.state, leader.consensus_wall_time(), list[PendingPeriod]()
+        after = self.cursor.partition("/")[::2]
+        for count, key in enumerate(schedule_keys(state) if state.pause else (), 1):
+            if key <= after or not state.tenant_homes.serves(key[0]):
+                continue
+            if found := pending_period_of(state, key, now):
+                items.append(found)
+            if len(items) == self.limit:
+                return Page(items, "/".join(key))
+            if not count % _SLICE:
+                await asyncio.sleep(0)
+        return Page(items, None)
+
+
 class ResumeClusterMutation(Mutation[None], frozen=True, tag=677):
     """Ends the pause. It does nothing if the partition is not paused."""
 
     allowed_callers = "any node"
+    skipped: tuple[tuple[str, str, float], ...] = ()
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         with suppress(Conflict):
-            await leader.commands.propose(ResumeCluster())
+            await leader.commands.propose(ResumeCluster(self.skipped))

@@ -13,6 +13,7 @@ from node.coordinator.interface.rules import Transition, terminate
 from node.coordinator.interface.state import CommandResponse, Execution
 from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
 from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUME_AFTER_RESTORE_LEVEL
+from node.features.triggers.runs.after_restore import skip_periods
 from node.language.messages import StepError
 
 
@@ -45,13 +46,19 @@ def _terminate_without_keys(t: Transition, x: Execution) -> None:
 
 
 class ResumeCluster(Command, frozen=True, tag=677):
-    """Ends the pause of a restored or recovered partition."""
+    """Ends the pause of a restored or recovered partition.
+
+    `skipped` has the tenant and name of schedules, with the time up to which the old cluster has covered their periods.
+    """
 
     feature_level = LEVEL_0_24
+    skipped: tuple[tuple[str, str, float], ...] = ()
 
     def apply(self, t: Transition) -> None:
-        if t.state.pause.drop(1) is None:
+        if not t.state.pause:
             raise Refusal("conflict", "the cluster is not paused")
+        skip_periods(t, self.skipped)
+        t.state.pause.drop(1)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("resumeCluster", "", of_cluster=True)

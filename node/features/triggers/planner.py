@@ -26,7 +26,8 @@ LINES_MAX: Final = 1000
 
 
 IN_DOUBT: Final = (
-    "the cluster was restored from a copy, so it may have run already: check, then run it if needed"
+    "the cluster was restored from a copy, so it may have run already. If the schedule reads schedule.since, the next "
+    "run covers its period; otherwise check, and run it if needed"
 )
 ALREADY_DECIDED: Final = "the schedule had already advanced"
 LATE_S: Final = 60.0
@@ -170,6 +171,10 @@ def _skipped_or_missed(
             "skipped", due, f"it is part of the run that was due at {time_text(following.time)}"
         )
     if not progress.rules:
+        if due.time <= progress.since:
+            return _log_entry(
+                "skipped", due, "the cluster was restored, and another run has covered its period"
+            )
         return _log_entry("missed", due, IN_DOUBT)
     until = following.start if following is not None else float("inf")
     if timetable.definition.start_within_s is not None:

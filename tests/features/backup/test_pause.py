@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 
 import pytest
 
+from node.features.backup.queries import ListPendingPeriods, ResumeClusterMutation
 from node.features.backup.recovery import recover_single
 from node.features.backup.restore import restore_backup
 from node.features.backup.state import PauseAfterRestore, ResumeCluster
+from node.identity.master_keys import new_key_text
 from raft.storage_api import Config
 from tests.features.backup.test_backup import back_up, node, settled
+from tests.features.triggers.rig import scheduled, stamp
+from tests.features.triggers.test_periods import HOURLY, SINCE, finish, running
 from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.support.servers.ledger import ledger
+from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 from tests.unit.raft.test_offline import add_config
 from tests.waiting import eventually, until
 from thaiyyal.client import ApiError
@@ -71,6 +77,11 @@ def test_compensations_and_loop_bodies_are_listed_and_a_sent_write_can_be_skippe
         looping, paid = client.start(loop).id, client.start({"language": 2, "nodes": [post("pay")]}).id
         listed = {each.id: each.steps for each in client.cluster.pending_writes()}
         assert listed == {booked: ("refund",), looping: ("mail",), paid: ("pay",)}
+        assert [each.id for each in client.cluster.pending_writes() if each.started_during_pause] == [
+            looping,
+            paid,
+        ]
+        assert served.cli("cluster", "resume", "--dry-run").stdout.count("(during the pause)") == 2
 
         served.request("POST", f"/v1/executions/{paid}/pause", {})
         assert paid not in [each.id for each in client.cluster.pending_writes()]
@@ -119,7 +130,7 @@ def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_
 
             review = json.loads(new.cli("cluster", "resume", "--dry-run", "--json").stdout)
             assert [(each["id"], each["steps"]) for each in review["writes"]] == [
-                (paid, ["pay"]),
+                (paid, ["pay", "mail"]),
                 (wanted, ["ship"]),
             ]
             first = new.request("GET", "/v1/cluster/pause/writes?limit=1")
@@ -142,3 +153,67 @@ def test_a_restored_node_lists_its_writes_and_sends_them_only_after_consent(tmp_
                 "the refusal is not a record of the cluster"
             )
             assert client.cluster.resume().paused == ()
+
+
+@pytest.mark.parametrize(("skipped_s", "period"), [(0, "23-02"), (3600, "00-02")])
+@virtual
+async def test_a_period_of_the_old_cluster_is_listed_and_can_be_skipped(tmp_path, skipped_s, period):
+    async with scheduled(tmp_path, behave=stay_running) as c:
+        await c.put(when=HOURLY, inputs=SINCE)
+        await c.put("fixed", when={"cron": "15 0 * * *"})
+        await c.sleep_until("2023-11-14T23:30Z")
+        await finish(c, "22-23")
+        await c.cluster.coordinator.commands.propose(PauseAfterRestore())
+        assert (await c.ask(ListPendingPeriods(9, ""))).items == []
+        c.jump(7200)
+        await asyncio.sleep(5.0)
+        [listed] = (await c.ask(ListPendingPeriods(9, ""))).items
+        assert (listed.schedule, stamp(listed.since)[-5:], listed.until - listed.since) == (
+            "s",
+            "23:00",
+            7200,
+        )
+
+        skipped = (("default", "s", listed.since + skipped_s),) if skipped_s else ()
+        await c.ask(ResumeClusterMutation(skipped))
+        await c.sleep_until("2023-11-15T02:30Z")
+        assert list(running(c)) == [period]
+        lines = (await c.lines())[1:-1]
+        assert [line.what for line in lines] == ["skipped"] * bool(skipped_s) + ["missed"]
+        assert "the next run covers its period" in lines[-1].reason
+
+
+def test_a_listed_period_needs_consent_or_a_valid_time_to_skip_to(tmp_path):
+    with embedded_node(tmp_path) as served, served.client() as client:
+        served.request("POST", "/v1/workflows", {"id": "rows", "workflow": waiting_then()})
+        schedule = {"workflow": "rows", "inputs": SINCE}
+        served.request("PUT", "/v1/webhooks/export", schedule)
+        served.call(served.parts.voter.coordinator.commands.propose, PauseAfterRestore())
+        [period] = eventually(client.cluster.pending_periods)
+        assert "1 schedule may repeat a period" in served.cli("cluster", "resume").stderr
+        with pytest.raises(ApiError, match="schedules such as export"):
+            client.cluster.resume()
+        for wrong in (f"other={period.until}", "export=2999-01-01T00:00Z", "export=soon"):
+            assert served.cli("cluster", "resume", "--yes", "--skip-period", wrong).returncode == 4
+        [period] = client.cluster.pending_periods()
+        assert client.cluster.resume(skip_periods={("default", "export"): period.until}).paused == ()
+
+
+def test_a_missing_master_key_fails_doctor_and_prevents_resuming(tmp_path):
+    def key(name: str) -> tuple[str, str]:
+        (tmp_path / name).touch(0o600)
+        (tmp_path / name).write_text(new_key_text(os.urandom(32)))
+        return "--master-key-file", str(tmp_path / name)
+
+    with embedded_node(tmp_path / "a", *key("right")) as old:
+        assert old.cli("secrets", "set", "TOKEN", stdin="a-long-secret-value").returncode == 0
+        assert "master key" not in old.cli("doctor").stdout
+        old.call(old.parts.voter.coordinator.commands.propose, PauseAfterRestore())
+    for options in ((), key("wrong")):
+        with embedded_node(tmp_path / "a", *options) as new:
+            assert "create-key" not in new.wait_event("node.key_missing")["reason"]
+            doctor, resumed = new.cli("doctor"), new.cli("cluster", "resume", "--yes")
+            assert (doctor.returncode, "master key" in doctor.stdout) == (1, True)
+            assert (resumed.returncode, "master_key_needed" in resumed.stderr) == (4, True)
+            if options:
+                assert new.cli("cluster", "resume", "--yes", "--ignore-missing-key").returncode == 0

@@ -68,6 +68,7 @@ PAGED: Final = {
     "listCalls": PaginationSpec("calls", _by("number"), next="next_after", after="after"),
     "listDeadLetters": PaginationSpec("dead_letters", _by("id")),
     "listProjectResources": PaginationSpec("items", lambda item: f"{item.get('kind')} {item.get('name')}"),
+    "listPendingPeriods": PaginationSpec("items"),
     "listPendingWrites": PaginationSpec("items"),
     "listTenants": PaginationSpec("tenants", _by("tenant")),
     "listWorkflows": PaginationSpec("workflows", _by("id")),

@@ -24,7 +24,7 @@ export const MasterKeyNote = () => (
     <strong>This node has no master key, so it cannot store secrets.</strong> The master key encrypts them. An
     administrator must create one, unless other nodes already have it, and restart every node with{" "}
     <code>--master-key-file master.key</code>.
-    <CommandLine text="(umask 077; thaiyyal-node cluster encryption create-key > master.key)" />
+    <CommandLine text="(umask 077; set -C; thaiyyal-node cluster encryption create-key > master.key)" />
   </div>
 )
 
