@@ -81,7 +81,7 @@ class PendingNodeRequests:
         if failed is None:
             response.set_result(value)
             return
-        message, code, retryable, kind, field, _ = failed
+        message, code, retryable, kind, field, *_ = failed
         if kind == ConnectionFailed.__name__:
             response.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
         else:
