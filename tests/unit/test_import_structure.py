@@ -36,7 +36,8 @@ def test_the_coordinators_interface_has_only_names_that_features_use():
     }
     used = {
         (module, name)
-        for path in (NODE / "features").rglob("*.py")
+        for folder in ("features", "api/shared")  # The second has code that several features share.
+        for path in (NODE / folder).rglob("*.py")
         for module, names in re.findall(
             r"coordinator\.interface\.(\w+) import (\([^)]*|.*)", path.read_text()
         )

@@ -2,7 +2,7 @@
 
 from node.coordinator.run.encoded_values import NIL, RECEIVED, STARTED
 from node.coordinator.state.executions.active_time import active_s, update_stopwatch
-from node.coordinator.state.executions.deadletters import BY_POLICY, PAUSE, DeadLetter, letter_id, number_of
+from node.coordinator.state.executions.deadletters import BY_POLICY, DeadLetter, letter_id, number_of
 from node.coordinator.state.executions.execution_mover import ExecutionMover, oldest_first
 from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFIX
 from node.coordinator.state.executions.journal import (
@@ -35,7 +35,6 @@ from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.flow_control.slots import (
     TURN,
-    execution_limit_key,
     workflow_name,
     workflow_slot_key,
 )

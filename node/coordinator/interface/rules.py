@@ -28,7 +28,6 @@ from node.coordinator.run.lifecycle.admission import (
     check_dependencies,
     open_roots,
     pass_gate,
-    slots_in_use,
     unavailable_slots,
     wait_at_gate,
 )

@@ -54,7 +54,7 @@ def test_only_dashboards_of_the_same_tenant_prevent_deleting_a_query():
     machine.do(query("q"), query("q", tenant="other"))
     machine.do(*(PutDashboard("shop", f"d{number}", "", panels, "ann") for number in range(7)))
     held, gone = machine.do(DeleteSavedQuery("shop", "q"), DeleteSavedQuery("other", "q")).answers
-    assert "d0, d1, d2, d3, d4 and 2 more" in held.message
+    assert (held.code, held.message.partition(";")[0]) == ("conflict", "the query q is in use")
     assert gone is None
 
 

@@ -27,7 +27,7 @@ REQUIRED = {"id": {"type": "string", "required": True}}
 
 def register(tenant: Tenant, **inputs: Any) -> None:
     echo = flow(step("echo", "expression", expression="inputs"), inputs=INPUTS | inputs)
-    tenant.request("POST", "/v1/workflows", {"id": "order", "workflow": echo})
+    tenant.request("POST", "/v1/workflows", {"id": "order", "workflow": echo, "check_callers": False})
 
 
 def webhook(tenant: Tenant, **fields: Any) -> str:

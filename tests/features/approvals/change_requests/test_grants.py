@@ -179,7 +179,7 @@ async def test_a_temporary_admin_cannot_add_a_permit_rule_without_approval(node:
         0
     ] == 200
     status, waits = await request_as(
-        node, "max finance", "PUT", "/v1/access/rules", {"text": rule % "permit"}
+        node, "max finance", "PUT", "/v1/access/rules", {"text": rule % "permit", "remove_all": True}
     )
     assert (status, waits["waits_for"]) == (202, ["1 of role:admin"])
     assert (await request_as(node, "ada admins", "POST", f"/v1/decisions/{waits['request']}/agree"))[1][
