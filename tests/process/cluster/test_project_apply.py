@@ -85,12 +85,12 @@ def test_a_project_runs_on_three_nodes_and_a_step_changes_while_one_is_dead(tmp_
         nodes = ["--node", ",".join(each.address for each in cluster.alive())]
         assert json.loads(ok(run_cli("plan", "--json", *nodes)))["missing_secrets"] == ["TOKEN"]
         ok(run_cli("apply", *nodes))
-        ok(run_cli("secrets", "set", "TOKEN", *nodes, stdin="hush-hush"))
+        ok(run_cli("secrets", "set", "TOKEN", *nodes, stdin="hush-hush-hush-hush"))
         ok(run_cli("plan", "--check", *nodes))
         with cluster.client() as client:
             assert client.run(workflow_id="query").final_output["rows"] == [{"n": 42}]
             assert "hush" not in json.dumps(client.run(workflow_id="call").raw)
-            assert service.logins == ["Bearer hush-hush"]
+            assert service.logins == ["Bearer hush-hush-hush-hush"]
             assert client.run(workflow_id="tax").final_output == 10
 
             dead = cluster.leader()

@@ -6,18 +6,24 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 from graphql import get_named_type, get_nullable_type, is_enum_type, is_list_type, is_non_null_type
 
 from node.authorization.permissions import ROLES
+from node.features.backup.state import PauseAfterRestore
+from tests.features.triggers.test_periods import SINCE
 from tests.process.graphql.comparison import (
     RELATIONS,
     ApiCaller,
     ApiResult,
     Comparison,
     Json,
+    NodeConnection,
     fields_of,
     full_selection,
     is_connection,
@@ -41,6 +47,9 @@ from tests.process.graphql.populated_node import (
     populated_node,
     waits,
 )
+from tests.support.nodes import login
+from tests.support.nodes.embedded_node import embedded_node
+from tests.support.rigs.classified_data import flow
 from tests.waiting import eventually
 
 WITHOUT_ROUTE = {"changesCursor", "node", "_entities", "_service"}
@@ -51,6 +60,8 @@ NOT_EXECUTED |= {"resumeCluster"}
 """Mutations that need a multi-node or restored cluster or a package index, or would shut down this cluster."""
 TENANT_INDEPENDENT = {"openApi", "workflowSchema"}
 """Queries with large results that are the same for all tenants. Each role sends them in only one tenant."""
+PAUSED_LISTS = ("pendingPeriods", "pendingWrites")
+"""Lists that are empty unless the cluster is paused."""
 
 
 def qualified_fields(**fields: str) -> set[str]:
@@ -72,6 +83,7 @@ VOLATILE_FIELDS = qualified_fields(
     Cluster="time",
     CostReport="asOf",
     NodeSize="nodeHours busy",
+    PendingPeriodsPage="until",
     Migration="startedAt",  # In a dry run.
     Reach="since",
     Regions="time",
@@ -110,7 +122,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        projectResources failureHandler partitions tenants clusterPause pendingWrites
+        projectResources failureHandler partitions tenants clusterPause pendingPeriods pendingWrites
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
@@ -609,7 +621,7 @@ def check_pages(kind: Any, page: Callable[[str, int, str | None], Json], items: 
     [
         name
         for name, each in fields_of("Query").items()
-        if is_connection(each.type) and name not in ("tenants", "calls")
+        if is_connection(each.type) and name not in ("tenants", "calls", *PAUSED_LISTS)
     ],
 )
 def test_a_list_resumes_after_each_cursor_with_exactly_the_remaining_items(
@@ -627,6 +639,25 @@ def test_a_list_resumes_after_each_cursor_with_exactly_the_remaining_items(
         return who.field(name, selection, **given, first=first, after=after).sure()
 
     check_pages(root_field(name).type, page, items)
+
+
+def test_the_lists_of_a_paused_cluster_resume_after_each_cursor(tmp_path: Path) -> None:
+    def page(name: str, selection: str, first: int, after: str | None) -> Json:
+        return who.field(name, selection, first=first, after=after).sure()
+
+    pays = flow({"id": "pay", "type": "http", "data": {"method": "POST", "url": "https://bank.example/pay"}})
+    with embedded_node(tmp_path) as served:
+        served.call(served.parts.voter.coordinator.commands.propose, PauseAfterRestore())
+        served.request("POST", "/v1/workflows", {"id": "pays", "workflow": pays})
+        for name in "abc":
+            served.request("POST", "/v1/executions", {"workflow_id": "pays"})
+            served.request("PUT", f"/v1/webhooks/{name}", {"workflow": "pays", "inputs": SINCE})
+        headers = login.headers(served.address)
+        who = ApiCaller(NodeConnection(served.address, headers), headers)
+        with closing(who.wire.connection):
+            for name in PAUSED_LISTS:
+                eventually(lambda name=name: len(items_of(who.route(name).sure())) == 3, what=name)
+                check_pages(root_field(name).type, partial(page, name), items_of(who.route(name).sure()))
 
 
 @pytest.mark.parametrize(
