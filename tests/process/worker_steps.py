@@ -67,7 +67,7 @@ async def touch_and_call_off(_: Any = None, *, file: str) -> None:
     try:
         await asyncio.Event().wait()
     except asyncio.CancelledError:
-        raise StepFailed("nothing was sent", code="cancelled", retryable=False) from None
+        raise StepFailed("nothing was sent", code="cancelled", retryable=False, no_effect=True) from None
 
 
 @step_type("touch_and_spin")

@@ -381,6 +381,7 @@ async def test_a_write_that_is_stopped_and_says_how_it_ended_is_not_in_doubt(tmp
         error = (await under_test.result(key)).error
         assert error is not None
         assert (error.code, error.retryable, error.type) == ("cancelled", False, "StepFailed")
+        assert error.in_doubt is False
 
 
 async def test_a_slow_runner_with_a_cancelled_write_is_killed_once_the_leader_is_lost(

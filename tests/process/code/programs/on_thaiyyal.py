@@ -13,7 +13,7 @@ async def _send(method: str, url: str, what: str, ctx: StepContext) -> Any:
     try:
         return await send(method, url, what, ctx.idempotency_key)
     except Refused as error:
-        raise StepFailed(str(error), code="refused") from None
+        raise StepFailed(str(error), code="refused", no_effect=True) from None
 
 
 @step_type("service_read", effect="read")
