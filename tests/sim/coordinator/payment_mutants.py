@@ -32,15 +32,15 @@ def _only_the_last_error(level, program, attempt, error):
     return is_in_doubt
 
 
-def _forgetting_after_a_refusal(t, x, program, scope, attempt, error):
+def _forgetting_after_a_refusal(t, x, program, scope, attempt, error, **options):
     if error is not None and not _only_the_last_error(t.state.level, program, attempt, error):
         write_succeeded(x, program.last_steps[attempt.segment], scope.path)
-    note_error(t, x, program, scope, attempt, error)
+    note_error(t, x, program, scope, attempt, error, **options)
 
 
-def _unless_terminated(t, x, program, scope, attempt, error):
+def _unless_terminated(t, x, program, scope, attempt, error, **options):
     if x.ending != "terminated":
-        note_error(t, x, program, scope, attempt, error)
+        note_error(t, x, program, scope, attempt, error, **options)
 
 
 MUTANTS = {
