@@ -272,7 +272,7 @@ def test_the_client_forks_inside_a_loop_iteration_with_another_version(five: Pla
     fixed = definition("payouts")
     fixed["nodes"][-1]["data"]["expression"] = "input.results.map(each => each.amount)"
     version = five.client.register_workflow(fixed).version
-    forked = five.client.fork(five.ids["edited"], "paid", path=[1], version=version)
+    forked = five.client.fork(five.ids["edited"], "paid", path=[1], version=version, repeat_writes=True)
     assert drive_to_completion(five.client, forked.id).final_output == [120, 800, 95]
 
 
