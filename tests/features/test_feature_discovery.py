@@ -28,6 +28,7 @@ DEPENDENTS = {
     "editor": ["templates"],
     "importers": ["templates"],
     "partitions": ["backup"],
+    "triggers": ["backup"],
     "workflows": ["optimizer"],
 }
 CHANGED = ("cli", "node", "node/features")
