@@ -3,6 +3,7 @@
 import { LogOut, Moon, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
 import { session, checkTenantAccess } from "./api"
+import { ConsentDialog } from "./consent"
 import { redirectLoginResult } from "./login"
 import { Dialog, Toasts, showToast } from "./components/basics"
 import { Form } from "./components/Form"
@@ -171,13 +172,16 @@ export function Shell({ children }: { children: ReactNode }) {
           {theme === "dark" ? <Sun size={15} /> : <Moon size={15} />}
         </button>
       </Navigation>
-      {PAGES.map(
-        ({ name, may, Alarm }) => Alarm && <IfPermitted key={name} may={may} children={<Alarm />} />,
-      )}
+      <div className="alarms">
+        {PAGES.map(
+          ({ name, may, Alarm }) => Alarm && <IfPermitted key={name} may={may} children={<Alarm />} />,
+        )}
+      </div>
       <main id="main" tabIndex={-1}>
         {children}
       </main>
       {isPaletteOpen && <Palette onClose={() => setPalette(false)} />}
+      <ConsentDialog />
       <Toasts />
     </div>
   )

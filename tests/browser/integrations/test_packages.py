@@ -27,7 +27,8 @@ pytestmark = pytest.mark.timeout(300)
 MARKUP = "<img src=x alt=markup>"
 KEY = "-----BEGIN-----\nxyzzy-xyzzy\n-----END-----\n"
 ACME = f'''
-from thaiyyal import Connection, Secret, step_type, trigger, Event
+import asyncio
+from thaiyyal import Connection, Secret, step_type, trigger, Event, Progress
 
 class Acme(Connection):
     """{MARKUP}"""
@@ -44,6 +45,11 @@ async def greet(*, whom: str = "you") -> str:
 @trigger("acme.knocks")
 async def knocks():
     yield Event(1)
+
+@trigger("acme.leaks")
+async def leaks():
+    yield Progress(warning="The broker has dropped the session. {MARKUP}")
+    await asyncio.Event().wait()
 
 for number in range(9):
     step_type(f"acme.other{{number}}")(lambda: None)
@@ -267,6 +273,22 @@ def test_a_trigger_without_positions_has_a_setting_for_identical_messages(page, 
         expect(field).to_have_count(0)
         assert client.schedules.get("knocks").definition["when"].get("equal_messages") is saved
     client.schedules.delete("knocks")
+
+
+def test_a_possible_loss_of_messages_is_shown_until_it_is_cleared(page, client, acme):
+    nodes = [{"id": "a", "type": "expression", "data": {"expression": "1"}}]
+    client.register_workflow({"language": 2, "nodes": nodes, "edges": []}, workflow_id="meter")
+    client.schedules.put("readings", {"workflow": "meter", "when": {"acme.leaks": {}}})
+    page.goto("/#/triggers")
+    expect(page.get_by_role("row", name="readings")).to_contain_text("may have lost messages")
+    page.get_by_role("link", name="readings").click()
+    loss = page.get_by_role("region", name="Possible message loss")
+    expect(loss).to_contain_text(f"The broker has dropped the session. {MARKUP}")
+    check_page(page)
+    press(loss, "Clear")
+    expect(loss).to_have_count(0)
+    assert client.schedules.get("readings").trigger.possible_loss is None
+    client.schedules.delete("readings")
 
 
 def test_a_workflow_keeps_its_package_version_until_it_is_upgraded(page, client, acme):

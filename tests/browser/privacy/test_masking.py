@@ -13,6 +13,7 @@ from tests.browser.conftest import WAIT_MS
 from tests.browser.support.login_link import log_in
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.rigs.classified_data import Person, flow, node_options, step
+from tests.waiting import eventually
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 expect = playwright.expect
@@ -204,6 +205,28 @@ def test_a_data_subject_is_found_exported_put_under_legal_hold_and_erased(page, 
     page.goto(f"/#/executions/{ended['id']}?step=pay")
     expect(page.get_by_role("region", name="output").locator(".mask")).to_contain_text("payment, erased")
     expect(page.get_by_role("button", name="Show values…")).to_have_count(0)
+
+
+def test_a_retention_that_erases_data_is_saved_after_confirmation(page, admin):
+    admin.send("PUT", "/v1/data/classes/location", {})
+    admin.register("track", flow(step("a", "log", message="seen"), inputs={"town": {"class": "location"}}))
+    admin.run("track", {"town": "Ulm"})
+    page.goto("/#/privacy?tab=classes")
+    page.get_by_role("row", name="location").get_by_role("button").click()
+    page.get_by_label("Retention (days)").fill("0.000012")  # one second
+
+    def expiring():
+        return admin.send("PUT", "/v1/data/classes/location", {"keep_s": 1, "dry_run": True})["goes"][
+            "executions"
+        ]
+
+    eventually(expiring, what="data that is older than a second")
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("erases location data in 1 execution")
+    page.get_by_label("Erase this data").check()
+    press(page, "Save")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert {each["name"]: each["keep_s"] for each in admin.get("/v1/data/classes")["items"]}["location"] == 1
 
 
 def test_a_permission_check_works_for_a_data_class(page, admin):

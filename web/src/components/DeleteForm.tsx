@@ -2,8 +2,12 @@
 
 import { type ReactNode, useState } from "react"
 import { type Problem, send } from "../api"
+import { sentence } from "../format"
 import { CheckField } from "./fields/SimpleFields"
 import { Form } from "./Form"
+
+/** The node's last sentence if `force` would delete the resource. The form shows a checkbox instead. */
+const FORCE_ADVICE = /\. [^.]*`force=true`.*$/
 
 interface DeleteFormProps {
   path: string
@@ -32,8 +36,10 @@ export function DeleteForm({
   const [canForce, setCanForce] = useState(false)
   const remove = async () => {
     await send("DELETE", isForced ? `${path}?force=true` : path).catch((problem: Problem) => {
-      // The node mentions `force` only if that would delete the resource.
-      if (problem.status === 409) setCanForce(problem.message.includes("force=true"))
+      if (problem.status === 409) {
+        setCanForce(FORCE_ADVICE.test(problem.message))
+        problem.message = sentence(problem.message.replace(FORCE_ADVICE, ""))
+      }
       throw problem
     })
     return done

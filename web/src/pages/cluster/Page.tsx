@@ -3,7 +3,6 @@
 import { Network } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
-import { PauseAlarm } from "./PauseAlarm"
 
 export const page: Page = {
   place: 40,
@@ -13,7 +12,6 @@ export const page: Page = {
   key: "c",
   icon: Network,
   may: "cluster:read",
-  Alarm: PauseAlarm,
 }
 
 const Cluster = lazy(() => import("./Cluster"))

@@ -153,9 +153,9 @@ function RetryDialog({
   onClose: () => void
   onDone: () => void
 }) {
+  const resends = why.writes?.some(({ in_doubt, retry_key }) => in_doubt && retry_key)
   const retry = async () => {
-    const isShown = why.writes?.some(({ in_doubt, retry_key }) => in_doubt && retry_key)
-    await postWithConsent(apiPath("executions", id, "retry"), isShown ? { resend_unknown: true } : {})
+    await postWithConsent(apiPath("executions", id, "retry"), resends ? { resend_unknown: true } : {})
     onDone()
     return RETRIED
   }
@@ -167,7 +167,7 @@ function RetryDialog({
         </p>
         <Writes writes={why.writes} execution={id} verb="retry" hasMore={why.more_writes} />
         <footer>
-          <button className="primary">Retry</button>
+          <button className={resends ? "danger" : "primary"}>{resends ? "Retry anyway" : "Retry"}</button>
         </footer>
       </Form>
     </Dialog>

@@ -3,8 +3,16 @@
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import { apiPath, ENDED, type Problem, type Status, type ExecutionSummary, ApprovalRequired } from "../../api"
-import { postWithConsent } from "../../consent"
+import {
+  apiPath,
+  ENDED,
+  post,
+  type Problem,
+  type Status,
+  type ExecutionSummary,
+  ApprovalRequired,
+} from "../../api"
+import { askConsent, consentField } from "../../consent"
 import {
   ago,
   brief,
@@ -15,12 +23,13 @@ import {
   ms,
   pendingStart,
   pluralize,
+  shortId,
 } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
-import { runWithToast, Empty, ExecutionId, ProblemNote, showToast, StatusMark } from "../../components/basics"
+import { Empty, ExecutionId, ProblemNote, showToast, StatusMark } from "../../components/basics"
 import { FilterField } from "../../components/fields/FilterField"
 import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
@@ -356,26 +365,40 @@ const CONCURRENT_REQUESTS_MAX = 8
 
 function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () => void }) {
   const [left, setLeft] = useState(0)
-  const run = async (verb: string, chosen: ExecutionSummary[]) => {
-    const waiting = [...chosen]
-    const refused: Problem[] = []
+  const run = async (chosen: ExecutionSummary[], requestFor: (id: string) => [string, object]) => {
+    const refused = new Map<string, Problem>()
     let waits = 0
-    setLeft(waiting.length)
-    const work = async () => {
-      for (let row = waiting.pop(); row; row = waiting.pop()) {
-        await postWithConsent(apiPath("executions", row.id, verb), { reason: "from the console" }).catch(
-          (problem) => (problem instanceof ApprovalRequired ? ++waits : refused.push(problem)),
-        )
-        setLeft(waiting.length)
+    const sendAll = async (ids: string[]) => {
+      setLeft(ids.length)
+      const work = async () => {
+        for (let id = ids.pop(); id; id = ids.pop()) {
+          const [path, body] = requestFor(id)
+          const field = consentField(refused.get(id))
+          refused.delete(id)
+          await post(path, field ? { ...body, [field]: true } : body).catch((problem) =>
+            problem instanceof ApprovalRequired ? ++waits : refused.set(id, problem),
+          )
+          setLeft(ids.length)
+        }
       }
+      await Promise.all(Array.from({ length: CONCURRENT_REQUESTS_MAX }, work))
     }
-    await Promise.all(Array.from({ length: CONCURRENT_REQUESTS_MAX }, work))
-    const [first] = refused
+    await sendAll(chosen.map(({ id }) => id))
+    // One dialog lists all executions that need consent.
+    const unconfirmed = [...refused].filter(([, problem]) => consentField(problem))
+    const reasons = unconfirmed.map(([id, { message }]) => `Execution ${shortId(id)}: ${message}`)
+    if (reasons.length && (await askConsent(reasons))) await sendAll(unconfirmed.map(([id]) => id))
+    const [first] = refused.values()
     if (first)
-      showToast(`${refused.length} of ${chosen.length} failed: ${first.message}`, {
-        bad: true,
-        problem: first,
-      })
+      showToast(
+        consentField(first)
+          ? `${refused.size} of ${pluralize(chosen.length, "execution")} not changed`
+          : `${refused.size} of ${chosen.length} failed: ${first.message}`,
+        {
+          bad: true,
+          problem: first,
+        },
+      )
     else if (chosen.length > waits) showToast(`${pluralize(chosen.length - waits, "execution")} updated`)
     if (waits)
       showToast(`Approval is required for ${waits} of ${pluralize(chosen.length, "execution")}.`, {
@@ -389,18 +412,20 @@ function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () =>
       {ACTIONS.map(({ verb, title, fits }) => {
         const chosen = rows.filter(fits)
         return (
-          <button key={verb} disabled={!chosen.length || left > 0} onClick={() => void run(verb, chosen)}>
+          <button
+            key={verb}
+            disabled={!chosen.length || left > 0}
+            onClick={() =>
+              void run(chosen, (id) => [apiPath("executions", id, verb), { reason: "from the console" }])
+            }
+          >
             {title} {chosen.length || ""}
           </button>
         )
       })}
       <button
         disabled={left > 0}
-        onClick={() =>
-          void runWithToast("Dead letters redriven", () =>
-            Promise.all(rows.map(({ id }) => postWithConsent("/v1/dead-letters:redrive", { execution: id }))),
-          ).then(onDone)
-        }
+        onClick={() => void run(rows, (execution) => ["/v1/dead-letters:redrive", { execution }])}
       >
         Redrive dead letters
       </button>

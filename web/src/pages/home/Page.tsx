@@ -3,6 +3,7 @@
 import { House } from "lucide-react"
 import { lazy, Suspense } from "react"
 import type { Page } from ".."
+import { PauseAlarm } from "./PauseAlarm"
 
 export const page: Page = {
   place: 0,
@@ -11,6 +12,7 @@ export const page: Page = {
   key: "h",
   icon: House,
   may: "look",
+  Alarm: PauseAlarm,
 }
 
 const Home = lazy(() => import("./Home"))

@@ -2,6 +2,7 @@
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"
+import { withConsent } from "../../consent"
 import { duration } from "../../format"
 import { useQuery } from "../../live"
 import { classNamed, type DataClass, loadDataClasses } from "../../masks/dataClasses"
@@ -79,7 +80,9 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
         return ""
       }
     }
-    await send("PUT", path, body)
+    await withConsent(warning ? { ...body, erase_expired: warning.isAccepted } : body, (sent) =>
+      send("PUT", path, sent),
+    )
     return days === daysBefore || warning ? "Saved" : "Saved. No data is old enough to be erased."
   }
   const work = async (button: string) => {

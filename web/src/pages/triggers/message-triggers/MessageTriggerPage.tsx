@@ -2,6 +2,7 @@
 
 import { useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
+import { postWithConsent } from "../../../consent"
 import { ago, brief, count, shortId } from "../../../format"
 import { useNow } from "../../../live"
 import { Masked } from "../../../masks/Masked"
@@ -140,10 +141,13 @@ function PossibleLoss({ schedule, trigger, reload, now }: MessageTriggerPageProp
     reload()
   }
   return (
-    <section className="note bad" aria-label="Possible message loss">
+    <section className="note bad possible-loss" aria-label="Possible message loss">
       <p>
         <strong>This trigger may have lost messages.</strong>{" "}
-        {loss && `First reported ${ago(loss.first_at, now)}, and last ${ago(loss.last_at, now)}.`}
+        {loss &&
+          (loss.first_at === loss.last_at
+            ? `Reported ${ago(loss.first_at, now)}.`
+            : `First reported ${ago(loss.first_at, now)}, and last ${ago(loss.last_at, now)}.`)}
       </p>
       {warnings.map((text) => (
         <p key={text}>{renderInlineCode(text)}</p>
@@ -251,7 +255,7 @@ function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; t
   if (taken) return <a href={href(["executions", taken])}>Replayed</a>
   const run = async () => {
     const body = { delivery: id, key: `${schedule} ${id}` } // `key` makes a double click harmless
-    go(["executions", (await post<Execution>(apiPath("schedules", schedule, "run"), body)).id])
+    go(["executions", (await postWithConsent<Execution>(apiPath("schedules", schedule, "run"), body)).id])
   }
   return (
     <IfPermitted may="executions:operate">
