@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.nodes.embedded_node import Tenant
-from thaiyyal.client import ApiError
+from thaiyyal.client import ApiError, SyncClient
 
 SANDBOX = 'permit (principal, action == Action::"connect", resource == Host::"bank.example:443");'
+
+
+@pytest.fixture
+def client(tenant: Tenant) -> Iterator[SyncClient]:
+    with tenant.client() as opened:
+        yield opened
 
 
 @pytest.mark.parametrize(
@@ -58,8 +65,8 @@ def test_a_file_without_rules_needs_confirmation(
         ),
     ],
 )
-def test_a_protection_is_removed_only_with_consent(tenant: Tenant, rule: str, effect: str) -> None:
-    access, other = tenant.client().access, 'forbid (principal, action == Action::"secret", resource);'
+def test_a_protection_is_removed_only_with_consent(client: SyncClient, rule: str, effect: str) -> None:
+    access, other = client.access, 'forbid (principal, action == Action::"secret", resource);'
     access.put_rules(rule)
     access.put_rules(other + rule)
     with pytest.raises(ApiError, match=effect):
@@ -68,8 +75,8 @@ def test_a_protection_is_removed_only_with_consent(tenant: Tenant, rule: str, ef
     access.put_rules("", remove_all=True)
 
 
-def test_the_api_removes_all_rules_only_with_consent(tenant: Tenant) -> None:
-    access = tenant.client().access
+def test_the_api_removes_all_rules_only_with_consent(client: SyncClient) -> None:
+    access = client.access
     access.put_rules("// There are no rules to lose yet.")
     access.put_rules(SANDBOX)
     for text in ("", "// no rules"):
