@@ -77,8 +77,8 @@ def test_an_excel_file_keeps_its_cells_when_saved_by_libreoffice(convert: Conver
 def test_csv_exported_by_libreoffice_has_the_same_cells(convert: Convert) -> None:
     book = excel([{**texts, **numbers} for texts, numbers in zip(ROWS, NUMBERS, strict=True)])
     options = {"types": {"price": "number", "qty": "number", "paid": "boolean", "*": "text"}}
-    for separator, charset in ((",", UTF8), (";", WINDOWS)):
-        found = run_step("parse", options, convert(book, "xlsx", "", as_csv(separator, charset)))
+    for separator, charset, encoding in ((",", UTF8, {}), (";", WINDOWS, {"encoding": "windows-1252"})):
+        found = run_step("parse", options | encoding, convert(book, "xlsx", "", as_csv(separator, charset)))
         name = TEXTS["name"].replace("ไทย", "???") if charset == WINDOWS else TEXTS["name"]
         assert found == [
             {**texts, "name": name, **numbers} for texts, numbers in zip(ROWS, NUMBERS, strict=True)
