@@ -35,14 +35,18 @@ def pending_writes_of(state: State, x: Execution) -> PendingWrites | None:
     program = state.definitions[x.plan].program
     ahead = _reachable(program, _next_segments(program, x))
     cleanup = _reachable(program, _cleanup_segments(program, x, ahead)) - ahead
-    steps = [
-        program.last_steps[segment]
-        for segment in (*sorted(ahead), *sorted(cleanup))
-        if program.writes[segment] or program.last_types[segment] == "sub_workflow"
-    ]
+    steps = [step for segment in (*sorted(ahead), *sorted(cleanup)) for step in _writes_in(program, segment)]
     if not steps:
         return None
     return PendingWrites(x.id, x.tenant, x.workflow_id, x.created_at, steps, x.created_at > pause.since)
+
+
+def _writes_in(program: Program, segment: int) -> Iterator[str]:
+    """Yield the sub-workflow step that starts the segment, or the write that ends it."""
+    if program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow":
+        yield program.first_steps[segment]
+    elif program.writes[segment]:
+        yield program.last_steps[segment]
 
 
 def _next_segments(program: Program, x: Execution) -> Iterator[int]:

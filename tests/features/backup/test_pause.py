@@ -18,6 +18,7 @@ from tests.features.backup.test_backup import back_up, node, settled
 from tests.features.triggers.rig import scheduled, stamp
 from tests.features.triggers.test_periods import HOURLY, SINCE, finish, running
 from tests.support.nodes.embedded_node import embedded_node, run_cli
+from tests.support.rigs.classified_data import flow, step
 from tests.support.servers.ledger import ledger
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual
 from tests.unit.raft.test_offline import add_config
@@ -217,3 +218,19 @@ def test_a_missing_master_key_fails_doctor_and_prevents_resuming(tmp_path):
             assert (resumed.returncode, "master_key_needed" in resumed.stderr) == (4, True)
             if options:
                 assert new.cli("cluster", "resume", "--yes", "--ignore-missing-key").returncode == 0
+
+
+def test_a_sub_workflow_after_an_approval_is_listed(tmp_path):
+    with embedded_node(tmp_path, *OPTIONS) as served, served.client() as client:
+        client.register_workflow(flow(step("one", "expression", expression="1")), workflow_id="charge")
+        order = flow(
+            step("manager", "approval"),
+            step("total", "expression", expression="1"),
+            step("charge", "sub_workflow", workflow_id="charge"),
+            step("receipt", "set", values={"charged": "{{ input }}"}),
+            edges="manager.approved>total total>charge charge>receipt",
+        )
+        id = client.start(order).id
+        eventually(lambda: client.get(id).status == "waiting")
+        served.call(served.parts.voter.coordinator.commands.propose, PauseAfterRestore())
+        assert [(each.id, each.steps) for each in client.cluster.pending_writes()] == [(id, ("charge",))]

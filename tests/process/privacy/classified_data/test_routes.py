@@ -175,7 +175,7 @@ GIVE_VALUES = STARTS | {
     "exportDeadLetters": lambda s: s.dead | {"query": "?inputs=1"},
     "redriveDeadLetters": lambda s: s.dead | ALL_LETTERS,
     "purgeDeadLetters": lambda s: s.dead | ALL_LETTERS,
-    "redriveDeadLetter": lambda s: s.dies() | {"body": {"input": ANN}},
+    "redriveDeadLetter": lambda s: s.dies() | {"body": {"input": ANN, "repeat_writes": True}},
     "resolveDeadLetter": lambda s: s.dies() | {"body": {"value": ANN}},
     "purgeDeadLetter": lambda s: s.dies(),
     "getValue": lambda s: {"key": "a"},
