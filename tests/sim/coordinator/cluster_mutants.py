@@ -301,7 +301,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
     return [(Dispatcher, "_request_grants", ask_for)]
 
 
-@mutant(first=15)
+@mutant(first=41)
 def undelivered_tasks_are_forgotten() -> Patches:
     """Tasks that were in flight when a peer connection broke are not dispatched again."""
 
@@ -345,7 +345,23 @@ def idempotency_keys_are_not_looked_at() -> Patches:
     return [(starts, "response_if_repeated", lambda state, command: None)]
 
 
-@mutant(first=72)
+class LostResponseWorld(cluster_world.ClusterWorld):
+    """A cluster that loses the responses to starts, and whose executions can end before the starts are resent.
+
+    Random faults cause this in fewer than one seed in 200.
+    """
+
+    def anybody(self) -> cluster_world.SimNode:
+        return self.nodes["w1"]
+
+    async def _faults(self, faults_s: float) -> None:
+        self.net.isolate("w1", outgoing=False)
+        await asyncio.sleep(1.0)
+        self._fault("kill leader")
+        await asyncio.sleep(8.0)
+
+
+@mutant(kind=LostResponseWorld)
 def a_start_in_doubt_is_not_looked_for() -> Patches:
     """A repeated start is proposed without checking whether the first one took effect."""
     return [(EngineServer, "_start_in_doubt", lambda self, request: self._start_all([request]))]

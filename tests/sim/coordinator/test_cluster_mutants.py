@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.coordinator.cluster_mutants import MUTANTS, Mutant
+from tests.sim.coordinator.cluster_mutants import MUTANTS, LostResponseWorld, Mutant
 from tests.sim.coordinator.cluster_world import simulate
 
 
@@ -31,3 +31,8 @@ def test_every_mutant_patches_code_that_exists() -> None:
     for mutant in MUTANTS:
         with mutant.at_work():  # This raises AttributeError after the patched code has moved.
             pass
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_correct_engine_survives_lost_responses(seed: int, tmp_path: Path) -> None:
+    simulate(seed, tmp_path, kind=LostResponseWorld)
