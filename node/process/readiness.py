@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.beat import BEAT_S, until_beat
+from node.feature_levels import BASE_LEVEL
 from node.identity.join_client import ADVICE_S
 from node.peers import TrafficClass
 from node.process.advice import NotReadyState, advise
@@ -67,8 +68,12 @@ def why_not_ready(node: NodeAssembly) -> str:
     if node.partition.number and network.watch.leaderless_s() > LEADERLESS_S_MAX:
         return f"the leader ({leader}) is not responding"
     if leader == network.node_id:
-        leads = node.voter is not None and node.voter.coordinator.is_leading
-        return "" if leads else "this node is taking over as leader"
+        if node.voter is None or not node.voter.coordinator.is_leading:
+            return "this node is taking over as leader"
+        is_new_cluster = node.voter.has_founded and not node.partition.number
+        if is_new_cluster and node.voter.coordinator.state.level == BASE_LEVEL:
+            return "this node is setting the feature level of its new cluster"
+        return ""
     return "" if network.mesh.is_up(leader, TrafficClass.API) else f"no connection to the leader {leader} yet"
 
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import contextmanager
 from urllib.error import HTTPError
 
 import pytest
 
+from node.coordinator.state.feature_levels import LEVEL
 from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, RECORDING_LEVEL, REGIONS_LEVEL, TEMPLATES_LEVEL
 from tests.features.templates.example_templates import greeting, put
 from tests.stored_data.contents import SIZED, WAITS, level_of
@@ -158,3 +160,37 @@ def test_a_witness_is_rejected_below_its_level_and_its_token_stays_valid(tmp_pat
             witness.kill()
         assert "0.21" in witness.log_text()
         assert [each["uses_left"] for each in node.request("GET", "/v1/cluster/tokens")["tokens"]] == [1]
+
+
+LATE_LEVEL = """
+if __name__ == '__main__':
+    import asyncio, sys
+    from node.cluster.membership.controller import MembershipController
+    from node.process import peer
+
+    raise_level, why_not_ready = MembershipController._raise_level, peer.why_not_ready
+    was_checked = asyncio.Event()
+
+    def check(node):
+        if node.voter.coordinator.is_leading:
+            was_checked.set()
+        reason = why_not_ready(node)
+        print('' if reason else f'ready at level {node.voter.coordinator.state.level}.', file=sys.stderr, flush=True)
+        return reason
+
+    async def raise_level_late(self):
+        await was_checked.wait()
+        await raise_level(self)
+
+    MembershipController._raise_level, peer.why_not_ready = raise_level_late, check
+"""
+"""The level is raised only after the node has checked whether it is ready, as can happen on a busy machine."""
+
+
+def test_a_new_cluster_is_ready_only_when_it_has_its_feature_level(tmp_path):
+    node = PatchedNode(tmp_path / "data", "--slots", "1")
+    node.patch = LATE_LEVEL
+    try:
+        assert set(re.findall(r"ready at level (\d+)", node.start().log_text())) == {str(LEVEL)}
+    finally:
+        node.kill()
