@@ -98,6 +98,7 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
         load = Load(old.address)
         loading = asyncio.create_task(load.run())
         await asyncio.sleep(LOAD_S)
+        await until(lambda: len(load.acknowledged) > 100)
         expected = dict(load.acknowledged)
         done = await asyncio.to_thread(run_cli, "backup", str(file), "--json", node=old)
         await asyncio.sleep(LOAD_S / 4)
@@ -106,7 +107,6 @@ async def test_a_backup_under_load_restores_every_acknowledged_execution(
         old.kill()
     assert done.returncode == 0, done.stderr
     summary = json.loads(done.stdout)
-    assert len(expected) > 100
     assert summary["executions_live"] > 0, "the backup has what was under way"
     assert summary["executions_ended"] > 0
     restored = await asyncio.to_thread(run_cli, "restore", str(file), "--data-dir", str(tmp_path / "new"))

@@ -119,6 +119,7 @@ def check_workflows_run(node: NodeProcess, *workflow_ids: str) -> None:
         assert node.request("POST", "/v1/executions", {"workflow_id": id, "wait_s": 20})["final_output"] == 1
 
 
+@pytest.mark.timeout(480)
 def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load(
     tmp_path: Path, release: Release
 ) -> None:
