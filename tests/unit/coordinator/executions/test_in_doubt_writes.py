@@ -78,7 +78,7 @@ def retry(m: Machine, x: Execution) -> Execution:
 def test_a_key_changes_only_if_every_attempt_with_it_declared_no_effect(
     level: int, is_dead_letter: bool, reports: list[bool | None], ends: list[int]
 ) -> None:
-    """With level 20, the first failure is from before the upgrade."""
+    """The first failure is from before the upgrade if the level is 20."""
     plan = make_plan(
         [Seg(effect="write", policy=DEAD_LETTER_POLICY) if is_dead_letter else Seg(effect="write")]
     )
