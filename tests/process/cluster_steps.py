@@ -59,5 +59,6 @@ async def post_to_ledger(url: str, n: float, ctx: StepContext) -> Any:
         writer.close()
     status, _, rest = answer.partition(b"\r\n")
     if b" 200 " not in status + b" ":
-        raise StepFailed(f"the ledger answered {status[:80]!r}", code="ledger", retryable=True)
+        message = f"the ledger answered {status[:80]!r}"
+        raise StepFailed(message, code="ledger", retryable=True, no_effect=b" 503 " in status)
     return json.loads(rest.partition(b"\r\n\r\n")[2])
