@@ -176,9 +176,9 @@ def test_a_decision_counts_once_across_a_failover(cluster: Cluster, tokens: dict
             leader.kill()
             assert ann.signal(id, NAME, {"approved": True}, key="once").status == "waiting"
             assert reason(client, id) is not None
-            ann.signal(id, NAME, {"approved": True}, key="another")
+            ann.signal(id, NAME, {"approved": True}, step="board", key="another")
             assert client.wait(id, timeout_s=30).status == "completed"
-            assert ann.signal(id, NAME, {"approved": True}, key="another").status == "completed"
+            assert ann.signal(id, NAME, {"approved": True}, step="board", key="another").status == "completed"
         leader.start()
 
 
