@@ -116,10 +116,11 @@ def test_a_start_of_the_highest_priority_passes_a_backlog_of_the_lowest(cluster:
     """Each task blocks a slot. Without a prefetch limit, the workers would have prefetched the whole backlog."""
     work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
     low = started(cluster, [Start(workflow=work, priority=0) for _ in range(150)])
-    # The leader needs some results to know how long these tasks take.
+    # The leader needs some results to know how long these tasks take. A node that has just restarted can delay
+    # its own tasks until the others have finished the backlog, so any ten results will do.
     with cluster.client(**PATIENT) as client:
         eventually(
-            lambda: all(client.get(view.id).is_terminal for view in low[:10]), what="the first results"
+            lambda: sum(client.get(view.id).is_terminal for view in low[:40]) >= 10, what="the first results"
         )
     with cluster.client(**PATIENT) as client:
         began = time.monotonic()
@@ -159,7 +160,15 @@ def test_autoscaling_scales_up_and_down_once_across_a_failover(cluster: Cluster)
     try:
         work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
         views = started(cluster, [Start(workflow=work) for _ in range(200)])
-        eventually(lambda: workers() == 3, what="three workers")
+
+        def has_three_workers() -> bool:
+            """Refill the backlog, which can run out on a busy machine before the workers have started."""
+            with cluster.client(**PATIENT) as client:
+                if client.get(views[-100].id).is_terminal:
+                    views.extend(started(cluster, [Start(workflow=work) for _ in range(100)]))
+            return workers() == 3
+
+        eventually(has_three_workers, what="three workers", every_s=0.2)
         name = cluster.leader().data_dir.name
         kill(cluster, name)
         with cluster.client(**PATIENT) as client:
