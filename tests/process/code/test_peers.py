@@ -24,7 +24,7 @@ Run = tuple[str, Service, dict[str, Outcome]]
 def run(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Run:
     async def run_all(name: str, folder: Path) -> Run:
         async with running_service(SCENARIOS) as service, ENGINES[name](folder) as engine:
-            return name, service, await run_programs(engine, service, timeout_s=40)
+            return name, service, await run_programs(engine, service)
 
     return asyncio.run(run_all(request.param, tmp_path_factory.mktemp(request.param)))
 
