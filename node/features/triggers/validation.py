@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node import clocks
 from node.api.call import Call
-from node.api.requests.bodies import encode_raw_json
+from node.api.requests.bodies import encode_json_value, read_json_object
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.errors import Conflict
@@ -34,8 +34,8 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
     if isinstance(fields.version, str) or "@" in (fields.tell or ""):
         check_labels_supported(call)
     inputs, expressions = None, list[CompiledExpression]()
-    if fields.inputs is not UNSET:
-        inputs = encode_raw_json(bytes(fields.inputs), "inputs")
+    if fields.inputs is not UNSET and bytes(fields.inputs) != b"null":
+        inputs = encode_json_value(read_json_object(bytes(fields.inputs), "inputs"), "inputs")
         if len(inputs) > INPUTS_BYTES_MAX:
             raise invalid_value("inputs", f"have {len(inputs)} bytes (limit: {INPUTS_BYTES_MAX})")
         if find_json_references(inputs):

@@ -217,3 +217,17 @@ def test_an_imported_workflow_works_with_its_own_webhook_and_with_a_default_one(
     for url in (own, webhook(tenant, workflow="take-orders", wait_for_result=True)):
         item = send(f"{url}?shop=north", b'{"total": 150}', JSON).json()
         assert (item["body"], item["query"]) == ({"total": 150}, {"shop": "north"})
+
+
+@pytest.mark.parametrize("inputs", [[None], "text", 5])
+def test_inputs_that_are_not_an_object_are_refused(tenant: Tenant, inputs: Any) -> None:
+    register(tenant)
+    with pytest.raises(HTTPError) as refused:
+        webhook(tenant, inputs=inputs)
+    with refused.value as response:
+        assert (response.code, "expected an object" in response.read().decode()) == (400, True)
+
+
+def test_null_inputs_are_the_same_as_none(tenant: Tenant) -> None:
+    register(tenant)
+    assert deliver(tenant, webhook(tenant, inputs=None), {"total": 1}) == DEFAULTS | {"total": 1}

@@ -74,7 +74,7 @@ class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
     """
 
     text: Annotated[str, Meta(max_length=rules_bytes_max)]
-    if_revision: Annotated[int, Meta(ge=0)] | None = None
+    if_revision: Annotated[int, Meta(ge=0, le=1 << 53)] | None = None
     remove_all: Annotated[
         bool,
         Meta(
