@@ -143,7 +143,7 @@ def test_stored_and_linked_secrets_share_one_namespace(served):
         assert (places(), read(served, "{{ secrets.both }}")) == ([None], "is-kept-again")
         for forget in (client.delete_secret, client.unlink_secret):
             client.link_secret("both", "file:db")
-            forget("both")
+            forget("both", force=True)  # The workflow that read it is still registered.
             assert places() == []
     with pytest.raises(HTTPError) as refused:
         link(served, "both", "file:../other/db")

@@ -329,6 +329,8 @@ def is_empty(answer: Response) -> bool:
     # Each item of a batch has its own status.
     if answer.status == 200 and answer.text.startswith('{"executions":[{"problem"'):
         return all(each["problem"]["status"] == 403 for each in answer.json()["executions"])
+    if answer.status == 200 and answer.text.startswith('{"skipped":'):  # It repeats the request's only item.
+        return answer.json()["skipped"] == [{"kind": "workflow", "name": "shown"}]
     return answer.status == 200 and answer.text != STREAM and "shown" not in answer.text
 
 
