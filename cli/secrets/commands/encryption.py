@@ -26,7 +26,8 @@ def new_key_command(as_json: bool) -> None:
 
     \b
     Example:
-      (umask 077; set -C; thaiyyal-node cluster encryption create-key > master.key)
+      (umask 077; set -C
+       thaiyyal-node cluster encryption create-key > master.key)
     """
     from node.identity.master_keys import KEY_BYTES, new_key_text
 
