@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import contextlib
 import datetime
 import os
 import random
@@ -17,7 +18,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from functools import cache
 from types import FrameType
 from typing import Any, Final
@@ -80,6 +81,20 @@ def _guarded(original: Callable[..., Any], message: str) -> Callable[..., Any]:
         return original(*args, **kwargs)
 
     return guarded
+
+
+@contextlib.contextmanager
+def unguarded() -> Iterator[None]:
+    """Let the user's code read the clock and randomness, because the values are recorded or discarded. Never await in it."""
+    loop = _running_loop()
+    if type(loop) is not WorkflowLoop:
+        yield
+        return
+    own_files, loop.own_files = loop.own_files, ()
+    try:
+        yield
+    finally:
+        loop.own_files = own_files
 
 
 def _as_completed_in_order(awaitables: Iterable[Awaitable[Any]], **options: Any) -> Any:
