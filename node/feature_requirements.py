@@ -40,7 +40,7 @@ from node.language.v2.facts import facts_in
 from node.language.v2.lint.markup import markup_templates
 from node.language.v2.steps import approval_forms
 from node.language.v2.steps.analytics import is_analytics_step
-from node.language.v2.steps.code import CODE
+from node.language.v2.steps.code import CODE, is_code_step
 from node.language.v2.steps.lifecycle import is_built_in
 from node.language.v2.steps.tags import SET_TAGS
 
@@ -198,6 +198,15 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         FeatureRequirement(LEVEL_0_24, f"{places[step.id]}.data.shared", "a step has `shared`")
         for step in definition.steps
         if step.type in ("accumulator", "counter") and definition.level > 1 and "shared" in (step.raw or {})
+    ]
+    needs += [
+        FeatureRequirement(
+            LEVEL_0_24,
+            f"{places[step.id]}.data.version",
+            "its function was deployed with release 0.24 or later",
+        )
+        for step in definition.steps
+        if is_code_step(step, definition.level) and "version" in (step.raw or {})
     ]
     return tuple(needs)
 

@@ -1,8 +1,8 @@
 """Imports Python steps and workflows in a process of their own, and writes their description as JSON.
 
-Usage: `python -I -S describe_steps.py THAIYYAL_INIT FOLDER LIBRARIES ADVICE OUTPUT MODULE...`. As in a package host,
-the code can import only the standard library, `thaiyyal`, and the modules in FOLDER and LIBRARIES, which may be empty.
-ADVICE says how to declare a library that is missing.
+Usage: `python -I -S describe_steps.py THAIYYAL_INIT MSGSPEC_INIT FOLDER LIBRARIES ADVICE OUTPUT MODULE...`. As in a
+package host, the code can import only the standard library, `thaiyyal`, msgspec, and the modules in FOLDER and
+LIBRARIES, which may be empty. ADVICE says how to declare a library that is missing.
 """
 
 import ast
@@ -18,12 +18,23 @@ from contextlib import suppress
 from typing import Any
 
 
-def main(thaiyyal_init: str, folder: str, libraries: str, advice: str, output: str, *modules: str) -> None:
+def main(
+    thaiyyal_init: str,
+    msgspec_init: str,
+    folder: str,
+    libraries: str,
+    advice: str,
+    output: str,
+    *modules: str,
+) -> None:
     spec = importlib.util.spec_from_file_location("thaiyyal", thaiyyal_init)
     assert spec is not None
     assert spec.loader is not None
     sys.modules["thaiyyal"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(sys.modules["thaiyyal"])
+    from thaiyyal.host.libraries import provide_msgspec
+
+    provide_msgspec(msgspec_init, libraries, "thaiyyal.contract.invocation")
     for each in filter(None, (folder, libraries)):
         site.addsitedir(each)
     with open(output, "w", encoding="utf-8") as file:

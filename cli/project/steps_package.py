@@ -159,6 +159,7 @@ def _import_in_subprocess(steps: CodePackage, libraries: str) -> dict[str, Any]:
             "-B",
             _DESCRIBE_PROGRAM,
             thaiyyal.__file__,
+            msgspec.__file__,
             str(folder),
             libraries,
             steps.dependencies.advice,

@@ -1,6 +1,6 @@
 """The entry point of a package host: `python -P -s -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
 
-It is run by path, so that `thaiyyal` is the only package that it can import from the node's environment.
+It is run by path, so that it can import only `thaiyyal` and msgspec (libraries.py) from the node's environment.
 """
 
 import importlib.util

@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib import metadata
 from typing import Final, NoReturn
 
-from thaiyyal.host import output, wire
+from thaiyyal.host import wire
 from thaiyyal.host.channel import NodeChannel, pack_failure
+from thaiyyal.host.libraries import provide_msgspec
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
-from thaiyyal.host.server import HostServer
 from thaiyyal.step_types import StepFailed
 
 ENTRY_POINTS: Final = "thaiyyal.steps"
@@ -37,9 +37,17 @@ def start(inbox: int, outbox: int, setup_json: str) -> NoReturn:
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     asyncio.set_event_loop(loop)
     channel = NodeChannel(socket.socket(fileno=outbox), loop)
-    output.capture()
     try:
-        package_metadata = _load(setup.name, _confine(setup))
+        provide_msgspec(setup.msgspec_init, setup.folder, "thaiyyal.host.server")
+        folder = _confine(setup)
+        sys.dont_write_bytecode = True
+        site.addsitedir(folder)
+        # These may import the package's own msgspec, which must not run before the process is confined.
+        from thaiyyal.host import output
+        from thaiyyal.host.server import HostServer
+
+        output.capture()
+        package_metadata = _load(setup.name, folder)
         if setup.hatch >= 0:
             hand_out_sockets(setup.hatch, setup.ports)
     except BaseException as error:
@@ -71,8 +79,6 @@ def _confine(setup: wire.HostSetup) -> str:
 
 
 def _load(name: str, folder: str) -> dict[str, str]:
-    sys.dont_write_bytecode = True
-    site.addsitedir(folder)
     found = metadata.distribution(name)
     entries = found.entry_points.select(group=ENTRY_POINTS)
     if not entries:

@@ -57,6 +57,7 @@ class HostSetup(NamedTuple):
 
     name: str  # the package name
     folder: str
+    msgspec_init: str  # the path of the node's `msgspec/__init__.py`
     parent_pid: int
     address_space_bytes_max: int
     open_files_max: int

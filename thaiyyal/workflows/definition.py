@@ -15,6 +15,8 @@ from thaiyyal.workflows.sources import source_text
 
 source_chars_max: Final = 256 * 1024
 """The maximum length of the source files that a definition includes for display. Further files are left out."""
+FUNCTION_VERSION: Final = 2
+"""The version of the rules by which a function runs. A definition that 0.23.0 stored has none, which means 1."""
 _FUNCTION_POLICY: Final = {"timeout_s": 120, "retry": {"max_attempts": 5}}
 """The policy of a turn. It applies to faults such as a host that does not start, and never to the function's errors."""
 _INPUT_TYPES: Final = {name: name for name in ("string", "number", "boolean", "array", "object")} | {
@@ -31,7 +33,7 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         {
             "id": name,
             "type": "code",
-            "data": {"function": name},
+            "data": {"function": name, "version": FUNCTION_VERSION},
             "policy": _FUNCTION_POLICY,
             "location": sites.location,
         }

@@ -64,6 +64,8 @@ class FunctionRun:
         self.loop: Final = WorkflowLoop(self, self.sites.own)  # type: ignore[abstract]
         self.context: Final = Context()
         self.execution_id: Final[str] = request["execution_id"]
+        self.version: Final[int] = request.get("version", 1)  # See `FUNCTION_VERSION`.
+        self.has_exact_result: Final[bool] = request.get("has_exact_result", False)
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = request["inputs"]
         self._seed: str = request["seed"]

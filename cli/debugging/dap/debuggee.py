@@ -175,8 +175,10 @@ def _replay_function(inspector: StopInspector, plan: Plan, listener: int) -> NoR
     record, declared = inspector.timeline.record, local_function(plan)
     assert record.calls is not None
     assert declared is not None
+    assert plan.code_step is not None
     history = codec.decode(msgspec.structs.replace(record.calls, session=None).turn_input())
-    request = turn_request(record.id, inspector.initial_state(inspector.timeline.last).inputs, history)
+    inputs = inspector.initial_state(inspector.timeline.last).inputs
+    request = turn_request(plan.steps[plan.code_step].step, record.id, inputs, history)
     call_sites_of(declared)  # The analysis evaluates parts of the source, which would hit breakpoints.
     _wait_for_editor(listener)
     with ThreadPoolExecutor(1) as thread:

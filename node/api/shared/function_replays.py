@@ -227,5 +227,5 @@ def _request(
     for step in filter(is_code_step, definition.steps):
         name = (step.data or {}).get("function")
         for pin in (pin for pin, package in packages.items() if name in package.workflows):
-            return pin, step.id, str(name), to_plain(turn_request(id, inputs, turn_input))
+            return pin, step.id, str(name), to_plain(turn_request(step, id, inputs, turn_input))
     raise Conflict("the workflow is not a code workflow")

@@ -291,7 +291,14 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
         "Runs a workflow function, which calls the steps on the `call` port. `thaiyyal-node deploy` creates this step.",
         "function, python, durable execution, workflow as code",
         StepExample({"function": "order"}, gives="r-7", when='The function returns "r-7".'),
-        {"function": FieldDoc("The name of a workflow function in a deployed package.")},
+        {
+            "function": FieldDoc("The name of a workflow function in a deployed package."),
+            "version": FieldDoc(
+                "The version of the rules by which the function runs. A deployment sets it.",
+                default=1,
+                rare=True,
+            ),
+        },
         outside="Nothing directly. The steps that the function calls have their own effects.",
     ),
     "race": StepTypeDoc(

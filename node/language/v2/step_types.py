@@ -181,7 +181,11 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
             ("body", "done"),
             loop="body",
         ),
-        "code": StepShape((F("function", "text", True, fixed=True),), (code.CALL_PORT,), loop=code.CALL_PORT),
+        "code": StepShape(
+            (F("function", "text", True, fixed=True), F("version", "integer", least=1, most=2, fixed=True)),
+            (code.CALL_PORT,),
+            loop=code.CALL_PORT,
+        ),
         # guards
         "retry": StepShape(
             (

@@ -56,6 +56,7 @@ class HostProcess(ChildProcess):
         setup = wire.HostSetup(
             name=name,
             folder=str(folder.absolute()),
+            msgspec_init=msgspec.__file__,
             parent_pid=os.getpid(),
             address_space_bytes_max=settings.address_space_bytes_max,
             open_files_max=settings.open_files_max,

@@ -26,6 +26,7 @@ from node.features.workflows.migrations.state import (
 )
 from node.features.workflows.migrations.version_diff import diff_plans
 from node.language import codec
+from node.language.steps.base import Step
 from node.language.v2.steps.code import turn_request
 from node.worker.python_steps.user_steps import to_plain
 from tests.features.code.test_random_schedules import INTERPRETER, act, random_tree
@@ -70,7 +71,8 @@ class _Driver(CodeDriver):
         x = self.root
         plans, item = (self._plans[x.plan], self._plans[self._target]), MigrationItem(ROOT, x.number)
         inputs = codec.decode(x.context) if x.context else {}
-        request = turn_request(ROOT, inputs, codec.decode(replace(x.calls, session=None).turn_input()))
+        step = Step("main", "code", None, {"version": 2})
+        request = turn_request(step, ROOT, inputs, codec.decode(replace(x.calls, session=None).turn_input()))
         found = replay(registered()["main"], to_plain(request) | {"matches_calls": True}, shows_tasks=False)
         try:
             response = FunctionReplay(matched=found["matched"], differs_at=found["differs_at"])

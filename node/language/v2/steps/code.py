@@ -49,19 +49,27 @@ async def run_turn(step: Step, inputs: Sequence[Value], state: RunState, service
     """Return the result of the function, or a `Suspend` with the response to a turn after which it has none yet."""
     if services.call_package is None or type(state.resumed) is not list:
         raise StepFailed("a workflow function runs only on a node", code="package_missing", retryable=False)
-    request = turn_request(state.execution_id, state.inputs, state.resumed)
+    request = turn_request(step, state.execution_id, state.inputs, state.resumed)
     response = await services.call_package(Step(step.id, step.type, request), ())
     return response["result"] if "result" in response else Suspend(TURN, data=response)
 
 
-def turn_request(execution_id: str, inputs: Mapping[str, Value], turn_input: Value) -> dict[str, Value]:
-    """Build the request of a turn from the decoded and decrypted `CallHistory.turn_input`."""
+def function_version(step: Step) -> int:
+    """Return the version of the rules by which the function of a `code` step runs."""
+    return int((step.raw or {}).get("version") or 1)
+
+
+def turn_request(
+    step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
+) -> dict[str, Value]:
+    """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
     session, (seed, started_at, received, outcome), calls, events = turn_input
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events}
     if session is None:
         request |= {
+            "version": function_version(step),
             "seed": seed,
             "started_at": started_at,
             "inputs": dict(inputs),
