@@ -71,6 +71,7 @@ class HostStepCall:
     _heartbeat_merged = b""
     _certificates: tuple[StepCertificate, ...] = ()
     _has_requested = False
+    _is_exact = False
     _is_interrupted = False
     _times_metered = 0
 
@@ -89,7 +90,7 @@ class HostStepCall:
         current_call.set(self)
         instance = connection = failed = None
         try:
-            name, self.inputs, self.data, facts = unpack(body)
+            name, self.inputs, self.data, facts, self._is_exact = unpack(body)
             if facts is not None:
                 vars(self).update(zip(StepFacts._fields, facts, strict=True))
             if shared is not None:

@@ -10,7 +10,7 @@ import struct
 from typing import Final, NamedTuple
 
 # ---- to a host
-CALL: Final = 1  # CALL_HEAD, then [step type, inputs, data, StepFacts or None]
+CALL: Final = 1  # CALL_HEAD, then [step type, inputs, data, StepFacts or None, whether values are exact]
 DO: Final = 2  # [operation, connection, arguments…]; see server.py
 CANCEL: Final = 3  # cancels a CALL or DO, which still gets a response
 ANSWER: Final = 4  # the runner's response to a step: [request number, value, Failure or None]

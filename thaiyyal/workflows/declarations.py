@@ -11,6 +11,12 @@ from typing import Any, Final, TypeVar, overload
 
 from thaiyyal.step_types import StepTypeError
 
+EXACT_RESULT: Final = "$exact_result"
+"""The reserved input with which a Python caller requests the result of a function in its exact form.
+
+As an input, it is stored with the execution, so it also applies after a retry or a migration.
+"""
+
 _F = TypeVar("_F", bound=Callable[..., Coroutine[Any, Any, Any]])
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.\-]{0,99}\Z")
 

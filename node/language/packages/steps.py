@@ -24,7 +24,9 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
         if services.call_package is None:
             text = f"step type {name} belongs to the package {pin}, and runs only on a node"
             raise StepFailed(text, code="package_missing", retryable=False)
-        if inputs and described.input_field:
+        if step.is_exact:  # The function has verified the arguments, whose exact form may not fit the schema.
+            pass
+        elif inputs and described.input_field:
             edge_input = list(inputs) if described.input_field == "inputs" else inputs[0]
             _check(name, described, {**(step.data or {}), described.input_field: edge_input})
         elif type(step.data) is dict:  # Otherwise it is `StepData`, which the loader has validated.

@@ -43,7 +43,7 @@ from node.language.v2.facts import validate_facts
 from node.language.v2.ports import named_ports
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
 from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
-from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
+from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name, with_exact_calls
 from node.language.v2.steps.json_templates import compile_json_template
 from node.language.v2.steps.markup_templates import (
     MarkupPlace,
@@ -140,6 +140,7 @@ class _Loader:
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
         if not self.problems:
+            steps = with_exact_calls(steps, self.custom_types)
             flows = tuple(_with_always_port(edge, steps[seen[edge.source]]) for edge in flows)
         inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
         self.problems += find_label_conflicts(limits.labels, steps)

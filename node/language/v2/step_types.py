@@ -413,7 +413,7 @@ def _render_step(
     problem = rendered_data_problem(shape, fields, written=data, has_started=has_started)
     if problem is not None:
         raise StepFailed(f"{step.type}: {problem}", code="invalid_data", retryable=False)
-    return Step(step.id, step.type, fields, step.raw, step.policy, step.index)
+    return Step(step.id, step.type, fields, step.raw, step.policy, step.index, is_exact=step.is_exact)
 
 
 def with_templates(step_type: StepType, shape: StepShape, args: str | None = None) -> StepType:
@@ -431,8 +431,10 @@ def with_templates(step_type: StepType, shape: StepShape, args: str | None = Non
         filled = _render_step(shape, step, inputs, state, services, has_started=has_started)
         if args is not None:
             fields = (filled.data or {}).get(args) or {}
-            filled = Step(step.id, step_type.name, fields, step.raw, step.policy, step.index)
-        if check is not None:
+            filled = Step(
+                step.id, step_type.name, fields, step.raw, step.policy, step.index, is_exact=step.is_exact
+            )
+        if check is not None and not step.is_exact:
             check(inputs, filled.data or {})
         return filled
 

@@ -76,7 +76,7 @@ class PackageCalls:
         data = {field: to_plain(value) for field, value in step.data.items()} if step.data else {}
         facts = [getattr(context, each) for each in wire.StepFacts._fields] if takes == "all" else None
         loop = self._loop = self._loop or asyncio.get_running_loop()
-        self._send(ticket, wire.CALL, _packed([name, given, data, facts]))
+        self._send(ticket, wire.CALL, _packed([name, given, data, facts, step.is_exact]))
         response: asyncio.Future[tuple[int, bytes]] = loop.create_future()
         self._calls[ticket] = response, attempt, context
         failed_requests = self._failed_requests[ticket] = set()

@@ -7,14 +7,16 @@ node/coordinator/run/calls/.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from node.language import codec
 from node.language.messages import Spawn, Turn
-from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
+from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
 from node.language.values import Value
+from thaiyyal.workflows.declarations import EXACT_RESULT
 
 CODE: Final = "code"
 CALL_PORT: Final = "call"
@@ -59,6 +61,18 @@ def function_version(step: Step) -> int:
     return int((step.raw or {}).get("version") or 1)
 
 
+def with_exact_calls(steps: tuple[Step, ...], types: Mapping[str, StepType]) -> tuple[Step, ...]:
+    """Set `is_exact` on the steps through which a function of version 2 calls the Python steps of its own package."""
+    code = next(filter(is_code_step, steps), None)
+    function = code and types.get(function_type_name(code.data))
+    if code is None or function is None or function_version(code) < 2:
+        return steps
+    own = {name for name, each in types.items() if each.package and each.package == function.package}
+    return tuple(
+        replace(step, is_exact=True) if step.type == "task" or step.type in own else step for step in steps
+    )
+
+
 def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
@@ -72,7 +86,8 @@ def turn_request(
             "version": function_version(step),
             "seed": seed,
             "started_at": started_at,
-            "inputs": dict(inputs),
+            "inputs": {name: value for name, value in inputs.items() if name != EXACT_RESULT},
+            "has_exact_result": inputs.get(EXACT_RESULT) is True,
             "received": received,
             "has_ended": bool(outcome),
             "calls": [
