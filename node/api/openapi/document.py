@@ -137,9 +137,9 @@ def build_openapi_document(
             {"name": tag, "description": tags[tag]}
             for tag in [*filter(tags.get, _LEADING_TAGS), *sorted(tags.keys() - set(_LEADING_TAGS))]
         ],
-        "paths": paths,
+        "paths": _with_open_objects(paths),
         "components": {
-            "schemas": _with_bodies({**_SCHEMAS, **schemas, **types.named}, routes),
+            "schemas": _with_open_objects(_with_bodies({**_SCHEMAS, **schemas, **types.named}, routes)),
             "securitySchemes": {
                 "token": {
                     "type": "http",
@@ -150,6 +150,18 @@ def build_openapi_document(
             },
         },
     }
+
+
+def _with_open_objects(part: Any) -> Any:
+    """Add `additionalProperties` to each free-form object. Without it, a generated TypeScript type allows no field."""
+    if isinstance(part, list):
+        return list(map(_with_open_objects, part))
+    if not isinstance(part, dict):
+        return part
+    found = {key: _with_open_objects(each) for key, each in part.items()}
+    kinds = found.get("type")
+    is_object = kinds == "object" or (isinstance(kinds, list) and "object" in kinds)
+    return {"additionalProperties": {}} | found if is_object and "properties" not in found else found
 
 
 def _operation(route: Route, types: SchemaBuilder) -> Json:

@@ -60,6 +60,12 @@ async def test_every_schema_of_the_document_is_a_valid_schema(served: Served) ->
         jsonschema.Draft202012Validator.check_schema(schema)
 
 
+async def test_free_form_objects_allow_any_field_in_generated_types(served: Served) -> None:
+    schemas = (await document(served))["components"]["schemas"]
+    assert schemas["StartBody"]["properties"]["inputs"]["additionalProperties"] == {}
+    assert "additionalProperties" not in schemas["Problem"]
+
+
 async def test_operation_ids_are_unique_and_every_operation_has_a_summary(served: Served) -> None:
     operations = [
         operation for methods in (await document(served))["paths"].values() for operation in methods.values()
