@@ -190,11 +190,13 @@ class Turn(Struct, frozen=True, array_like=True):
     Each command has the number of events that the function had received when it gave the command.
     """
 
-    calls: list[tuple[str, str, int]] = []  # (step ID, source line, events) for each of `Spawn.items`
+    calls: list[tuple[str, str, int]] = []  # (step ID, source line, events) for the first `Spawn.items`
     cancelled: list[tuple[int, int]] = []  # (call number, events)
     received: int = 0  # The number of events that the function has now received.
     outcome: str = ""  # completed | failed | cancelled, if the function has ended
     failed_at: int = 0  # The index of the event that made it fail.
+    # The events for each further item, which holds generated values instead of a call. Since feature level 21.
+    generated: list[int] = []
 
 
 class Spawn(Struct, frozen=True, array_like=True):

@@ -52,6 +52,11 @@ def rewound(
         min(history.origin_events, len(events)),
         dict(history.timers_left),
     )
+    found.generated = [
+        replace(each, after=min(each.after, max(point, 0)))
+        for each in history.generated
+        if reuses_later_results or each.after <= max(point, 0)
+    ]
     found.size = full_size(found.values())
     if any(event.kind == EventKind.CANCELLATION for event in events):
         found.cancellation = history.cancellation

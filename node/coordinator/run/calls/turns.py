@@ -17,7 +17,13 @@ from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.sagas.cancellation import STOPPED, return_signals, take_unread_signals
 from node.coordinator.run.sagas.compensations import add_compensation
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
+from node.coordinator.state.executions.call_history import (
+    NEVER,
+    Call,
+    CallHistory,
+    EventKind,
+    GeneratedValues,
+)
 from node.coordinator.state.executions.execution import (
     Attempt,
     Execution,
@@ -45,7 +51,7 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         return "the runner could not replay the function" if history.session is None else None
     count = len(history.calls) + len(turn.calls)
     if (
-        len(turn.calls) != len(spawn.items)
+        len(turn.calls) + len(turn.generated) != len(spawn.items)
         or not max(history.received, 0) <= turn.received <= len(history.events)
         or turn.outcome not in ("", "completed", "failed", "cancelled")
         or any(
@@ -76,8 +82,13 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.stage, attempt.since = Stage.LOOP, t.now
     first = len(history.calls)
+    for item, after in zip(spawn.items[len(turn.calls) :], turn.generated, strict=True):
+        history.generated.append(GeneratedValues(item, after))
+        history.size += full_size((item,))
+        t.retain_payloads(x, item)
+        t.count_bytes(x, len(item))
     if turn.calls:
-        size = full_size(spawn.items)
+        size = full_size(spawn.items[: len(turn.calls)])
         excess = first + len(turn.calls) - calls_max(t.state)
         if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
             history.size += size
@@ -108,13 +119,13 @@ def _register(t: Transition, x: Execution, step: str, number: int, item: bytes) 
 
 
 def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spawn, turn: Turn) -> None:
-    for index, ((step, location, after), item) in enumerate(zip(turn.calls, spawn.items, strict=True)):
+    for index, ((step, location, after), item) in enumerate(zip(turn.calls, spawn.items, strict=False)):
         call = Call(step, item, location, after)
         if spawn.keys:
             call.keys = {text: keys[index] for text, keys in spawn.keys.items() if keys[index]} or None
         history.calls.append(call)
         t.retain_payloads(x, item)
-    t.count_bytes(x, sum(map(len, spawn.items)))
+    t.count_bytes(x, sum(map(len, spawn.items[: len(turn.calls)])))
 
 
 def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHistory, turn: Turn) -> None:

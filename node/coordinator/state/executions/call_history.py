@@ -50,6 +50,13 @@ class CallEvent(Struct, array_like=True, frozen=True, gc=False):
     value: bytes = _NIL
 
 
+class GeneratedValues(Struct, array_like=True, frozen=True, gc=False):
+    """The values, such as a default ID, that the user's types generated in one conversion. Since feature level 21."""
+
+    item: bytes  # a loop item, whose `item` only the function interprets
+    after: int  # the number of events that the function had received
+
+
 class CallHistory(Struct, array_like=True):
     """The state of an execution's `code` step. A *turn* is one task that passes new events to the function."""
 
@@ -74,11 +81,17 @@ class CallHistory(Struct, array_like=True):
         NEVER  # a fork leaves the compensations of calls with `after` up to this to its origin
     )
     timers_left: dict[int, float] = {}  # by call: the remaining seconds of the timers that a fork continues
+    generated: list[GeneratedValues] = []
+
+    def generated_until(self, events: int) -> list[GeneratedValues]:
+        """Return the values that the function generated before it had received more than this number of events."""
+        return [each for each in self.generated if each.after <= events]
 
     def values(self) -> Iterator[bytes]:
         """Yield every stored value."""
         yield from (call.item for call in self.calls)
         yield from (event.value for event in self.events)
+        yield from (each.item for each in self.generated)
         yield from (payload for _, payload in self.signals.values())
         if self.session is not None:
             yield self.session
@@ -101,4 +114,7 @@ class CallHistory(Struct, array_like=True):
             for each in self.events[first:]
         ]
         facts = _encode((self.seed, self.started_at, self.received, self.outcome))
-        return b"\x94" + (self.session or _NIL) + facts + array_of(calls) + array_of(events)
+        parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)
+        if self.session is None and self.generated:
+            return b"\x95" + parts + array_of([each.item for each in self.generated])
+        return b"\x94" + parts

@@ -34,4 +34,7 @@ class FunctionAtEventJob(RecordingJob[FunctionAtEvent], frozen=True):
         if not definition.payload:
             return FunctionAtEvent(seq, problem="the definition of the workflow is no longer stored")
         x = timeline.after(timeline.turn_completed_at(seq))
+        if x.calls is not None and (last := timeline.record.calls) is not None:
+            # The replay passes on all events, whereas the function received the latest ones in a later turn.
+            x = replace(x, calls=replace(x.calls, generated=last.generated_until(len(x.calls.events))))
         return FunctionAtEvent(seq, encode_execution(replace(x, journal=[])), definition.payload)

@@ -12,6 +12,7 @@ from node.coordinator.interface.state import CallHistory
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.outcomes import run_synchronously
 from node.features.debugging.replay.tasks import ReplayedTask, renumber_result
+from node.language import codec
 from node.language.errors import StepFailed
 from node.language.messages import SegmentResult, StepError, Task
 from node.language.runtime.executor import run_segment
@@ -65,8 +66,12 @@ def run_turn(context: ReplayContext, turn: ReplayedTask, history: CallHistory) -
 def _run(context: ReplayContext, task: Task) -> SegmentResult:
     async def call_function(step: Step, inputs: Sequence[Value]) -> Value:
         assert context.function is not None
+        request = to_plain(step.data)
+        if request["session"] is None and (original := context.record.calls) is not None:
+            items = (codec.decode(context.session.decryptor.value(each.item)) for each in original.generated)
+            request["generated_before"] = [to_plain(each["item"]) for each in items]
         try:
-            response = context.turns.handle(context.function, unpack(pack(to_plain(step.data))), _print_log)
+            response = context.turns.handle(context.function, unpack(pack(request)), _print_log)
         except step_types.StepFailed as failed:
             raise StepFailed(failed.message, code=failed.code, retryable=False) from None
         return from_result(unpack(pack(response)), step.id)

@@ -210,6 +210,9 @@ class RecordReencryptor:
                 history.events[at] = replace(
                     event, value=await reencryptor.reencrypt_value(event.value, classes)
                 )
+        history.generated = [
+            replace(each, item=await self._encrypt_item(each.item, every)) for each in history.generated
+        ]
         history.session, history.signals = None, {}  # A retry or a fork uses neither.
         history.size = full_size(history.values())
 

@@ -206,7 +206,12 @@ def _in_arrays(
 
 
 def _history_values(history: CallHistory) -> Iterator[LocatedValue]:
-    """Yield the arguments, results and errors of a function's calls."""
+    """Yield the arguments, results and errors of a function's calls, and its generated values."""
+    for each in history.generated:
+        fields = fields_of(each.item) or ()
+        yield from (
+            LocatedValue("state", "", value) for name, value in fields if text_of_element(name) == "item"
+        )
     for number, call in enumerate(history.calls):
         for name, value in fields_of(call.item) or ():
             if text_of_element(name) == "item":

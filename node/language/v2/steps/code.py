@@ -35,6 +35,7 @@ class _Response(msgspec.Struct):
     cancelled: list[tuple[_Count, _Count]]
     outcome: str = ""
     failed_at: _Count = 0
+    generated: list[tuple[Any, _Count]] = []
 
 
 def is_code_step(step: Step, level: int = 2) -> bool:
@@ -77,7 +78,7 @@ def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
     """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
-    session, (seed, started_at, received, outcome), calls, events = turn_input
+    session, (seed, started_at, received, outcome), calls, events, *generated = turn_input
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events}
@@ -90,6 +91,7 @@ def turn_request(
             "has_exact_result": inputs.get(EXACT_RESULT) is True,
             "received": received,
             "has_ended": bool(outcome),
+            "generated": [item["item"] for items in generated for item in items],
             "calls": [
                 [name, item["item"], location, is_cancelled] for name, item, location, is_cancelled in calls
             ],
@@ -98,7 +100,7 @@ def turn_request(
 
 
 def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step]) -> Spawn:
-    """Convert the response to a turn. Each new call becomes a loop item, and the session becomes `carry`.
+    """Convert the response to a turn. Calls and generated values become loop items, and the session becomes `carry`.
 
     `steps` are those of the workflow. Raises `StepFailed` if the response is malformed or does not match them.
     """
@@ -108,6 +110,7 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step])
         found = msgspec.convert(response, _Response, strict=False)
         first, session = float(found.first_call), codec.encode(found.session)
         items = [codec.encode({"item": call[1], "index": first + at}) for at, call in enumerate(found.calls)]
+        items += [codec.encode({"item": values, "index": 0.0}) for values, _ in found.generated]
     except (msgspec.ValidationError, codec.CodecError) as error:
         raise StepFailed(
             f"the response of the function is invalid: {error}", code="result_invalid", retryable=False
@@ -122,7 +125,8 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step])
                 )
                 raise StepFailed(text, code=NONDETERMINISTIC, retryable=False)
     calls = [(name, location, after) for name, _, location, after in found.calls]
-    turn = Turn(calls, found.cancelled, found.received, found.outcome, found.failed_at)
+    generated = [after for _, after in found.generated]
+    turn = Turn(calls, found.cancelled, found.received, found.outcome, found.failed_at, generated)
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
 
 

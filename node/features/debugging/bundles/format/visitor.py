@@ -161,6 +161,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.ERROR: "cancellation",
     },
     "Call": {FieldContent.OURS: "step location", FieldContent.ITEM: "item", FieldContent.POLICY_KEYS: "keys"},
+    "GeneratedValues": {FieldContent.ITEM: "item"},
     "CallEvent": {FieldContent.VALUE: "value"},
     "Turn": {FieldContent.OURS: "calls outcome"},
     "FailedHandler": {FieldContent.OURS: "step"},

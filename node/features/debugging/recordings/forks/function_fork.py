@@ -57,6 +57,7 @@ class FunctionFork:
         self.signals = signals_of(x)
         if (then := x.calls) is None:
             return
+        then = replace(then, generated=self._source.generated)  # The next turn may have generated some.
         kinds, failed_at = [event.kind for event in then.events], self._source.failed_at
         if failed_at is not None and 0 <= failed_at < len(kinds):
             is_same = then.events[failed_at] == self._source.events[failed_at]

@@ -124,6 +124,8 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         has_other_inputs = self.has_inputs and bool(_changed_inputs(reader, origin.context, self.context))
         is_changed = has_other_inputs or bool(given) or program.plan.hash != own.plan.hash
         fork.finish(given, is_changed=is_changed)
+        if has_other_inputs and not fork.history.calls:  # The fork may concern another data subject.
+            fork.history.generated = []
         decisions = _approval_signals(fork.signals, flow, self.payload) if is_changed else []
         x = replace(
             blank_fork(origin),
