@@ -23,11 +23,12 @@ from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
-from thaiyyal.contract.invocation import converter_of_result
+from thaiyyal.contract.conversion import hints_of
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.call_sites import step_declaration
 from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.stored_values import load_value
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
 
@@ -185,11 +186,8 @@ class ExecutionHandle:
         declared = workflows.registered().get(x.workflow_id)
         if declared is None or plan.code_step is None:
             return ended.final_output
-        result, convert = (
-            to_plain(codec.decode(x.outputs[plan.code_step])),
-            converter_of_result(declared.function),
-        )
-        return result if convert is None or result is None else convert(result)
+        result = to_plain(codec.decode(x.outputs[plan.code_step]))
+        return load_value(result, hints_of(declared.function)["return"], "result", is_checked=False)
 
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""

@@ -140,7 +140,6 @@ RENAMED: Final = {
     },
     "connections": {"KeptConnection": "StoredConnection", "NodeTest": "NodeTestResult"},
     "contract.calling": {
-        "Make": "Converter",
         "partitions_of": "list_partitions",
         "checked": "validate_yielded",
     },

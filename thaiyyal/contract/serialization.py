@@ -9,10 +9,12 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+from collections import deque
 from collections.abc import Mapping
-from datetime import date, datetime
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from pathlib import PurePath
 from typing import Any, Final
 from uuid import UUID
 
@@ -42,10 +44,18 @@ def _to_json_value(value: Any) -> Any:
         return value.value
     if isinstance(value, Decimal) and value.is_finite() and Decimal(repr(float(value))) == value:
         return float(value)
-    if isinstance(value, date | UUID | Decimal):
+    if isinstance(value, date | time | UUID | Decimal | PurePath):
         return str(value)
-    hint = "; make it a list" if isinstance(value, set | frozenset) else ""
-    raise NotPlain(f"a value of type {type(value).__name__}{hint}")
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    if isinstance(value, set | frozenset | deque):
+        return list(value) if isinstance(value, deque) else _sorted(value)
+    raise NotPlain(f"a value of type {type(value).__name__}")
+
+
+def _sorted(values: set[Any] | frozenset[Any]) -> list[Any]:
+    """Return the members of a set in an order that is the same in every process."""
+    return sorted(values, key=None if all(type(each) in (int, float) for each in values) else repr)
 
 
 _JSON_OPTIONS: Final[dict[str, Any]] = {

@@ -53,10 +53,15 @@ _SECRET: Final = re.compile(r"secret|token|passw|pwd|credential|auth|key$|dsn|:/
 
 
 class _FallbackNamespace(dict[str, Any]):
-    """Resolves names that are imported only for type checking: as a field type, from `typing`, or as `Any`."""
+    """Resolves names that are imported only for type checking: as a field type, from `typing`, or by `undefined`."""
+
+    def __init__(self, names: Mapping[str, Any], undefined: abc.Callable[[str], Any]) -> None:
+        super().__init__(names)
+        self._undefined = undefined
 
     def __missing__(self, name: str) -> Any:
-        return _FIELD_TYPES.get(name) or getattr(builtins, name, None) or getattr(typing, name, Any)
+        found = _FIELD_TYPES.get(name) or getattr(builtins, name, None) or getattr(typing, name, None)
+        return found or self._undefined(name)
 
 
 class AnnotationReader:
@@ -76,13 +81,13 @@ class AnnotationReader:
         except (Exception, SystemExit):
             return {}
 
-    def evaluated(self, hint: Any) -> Any:
+    def evaluated(self, hint: Any, undefined: abc.Callable[[str], Any] = lambda name: Any) -> Any:
         """Evaluate an annotation if it is a string. Exceptions propagate."""
         for _ in range(3):  # a quoted annotation is quoted twice under postponed evaluation
             if isinstance(hint, typing.ForwardRef):
                 hint = hint.__forward_arg__
             if isinstance(hint, str):
-                hint = eval(hint, {}, _FallbackNamespace(self._names))  # noqa: S307 - its module has already run here
+                hint = eval(hint, {}, _FallbackNamespace(self._names, undefined))  # noqa: S307 - its module has already run here
         return type(None) if hint is None else hint
 
     def _read(self, hint: Any, depth: int) -> Json:

@@ -8,7 +8,27 @@ from collections.abc import Mapping
 from itertools import repeat
 from typing import Any, Final
 
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
+
 _CALL_CHARS_MAX: Final = 4000
+
+
+class ExactArguments(dict[str, Any]):
+    """The stored arguments of a call. `original` has the values from which their exact form was made."""
+
+    original: Mapping[str, Any]
+
+
+def repeats(recorded: Any, arguments: dict[str, Any], fork_id: str) -> bool:
+    """Return whether a call has its recorded arguments. Before a migration to version 2, those were plain data."""
+    if recorded == arguments or is_equivalent(recorded, arguments, fork_id):
+        return True
+    try:
+        return isinstance(arguments, ExactArguments) and is_equivalent(
+            recorded, unpack(pack(arguments.original)), fork_id
+        )
+    except NotPlain:
+        return False
 
 
 def is_equivalent(first: Any, second: Any, fork_id: str) -> bool:

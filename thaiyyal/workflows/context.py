@@ -11,18 +11,21 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
-from thaiyyal.contract.invocation import Converter, converter_of_result, converter_of_type
+from thaiyyal.contract.conversion import ConversionError, hints_of
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
-from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.failures import RestartRequested
 from thaiyyal.workflows.function_run import FunctionRun
-from thaiyyal.workflows.stored_values import stored_copy
+from thaiyyal.workflows.stored_values import dump_arguments, load_value, refuse_masked, stored_copy
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
 _R_co = TypeVar("_R_co", covariant=True)
 _Call = Coroutine[Any, Any, _R]
+_Function = Callable[..., Any]
+_Prepared = tuple[CallSite, dict[str, Any], str]
 
 if TYPE_CHECKING:
 
@@ -104,8 +107,10 @@ class WorkflowContext:
 
         `step` is a `@step_type` function, or the name of a built-in or integration step, such as `"http"`.
         """
-        name, arguments, convert = _step_call(step, args, kwargs)
-        return self._await(self._prepare("call", name, arguments), convert)
+        name, arguments, function = _step_call(step, args, kwargs)
+        return self._await(
+            self._prepare("call", name, arguments, self._dump(function, arguments, name)), function
+        )
 
     @overload
     def undo(self, step: str, /, **fields: Any) -> Awaitable[None]: ...
@@ -126,8 +131,8 @@ class WorkflowContext:
 
         Compensations run after the function has ended, latest first. Awaiting the returned object is optional.
         """
-        name, arguments, _ = _step_call(step, args, kwargs)
-        self._run.issue(*self._prepare("undo", name, arguments))
+        name, arguments, function = _step_call(step, args, kwargs)
+        self._run.issue(*self._prepare("undo", name, arguments, self._dump(function, arguments, name)))
         return _Done()
 
     def sleep(self, duration: float | timedelta, /) -> _Call[None]:
@@ -144,12 +149,11 @@ class WorkflowContext:
     def signal(self, name: str, type: type[_R]) -> _Call[_R]: ...
     def signal(self, name: str, type: Any = None) -> _Call[Any]:
         """Wait for the next signal with this name, and return its payload, converted to `type` if that is given."""
-        convert = None if type is None else converter_of_type(type)
-        return self._await(self._prepare("signal", "wait_signal", {"name": name}), _field("payload", convert))
+        return self._signal(self._prepare("signal", "wait_signal", {"name": name}), type)
 
     def approval(self, **fields: Any) -> _Call[Decision]:
         """Wait for a person's decision. The fields are those of an `approval` step, such as `title` and `approvers`."""
-        return self._await(self._prepare("approval", "approval", with_seconds(fields)), _decision)
+        return self._decision(self._prepare("approval", "approval", with_seconds(fields)))
 
     @overload
     def child(self, workflow: str, /, **inputs: Any) -> _Call[Any]: ...
@@ -162,24 +166,29 @@ class WorkflowContext:
 
         `workflow` is a `@workflow` function, or the ID of any registered workflow, optionally with `@` and a version.
         """
-        convert = None
+        function = None
         if not isinstance(workflow, str):
             if (declared := declaration_of(workflow)) is None:
                 raise TypeError(f"{workflow!r} is not a workflow; decorate it with @workflow")
             kwargs = dict(list(_by_name(inspect.signature(workflow), (self, *args), kwargs).items())[1:])
-            workflow, convert = declared.name, converter_of_result(workflow)
+            workflow, function = declared.name, workflow
         elif args:
             raise TypeError(f"pass the inputs of {workflow} by name")
         arguments = {"workflow_id": workflow, "inputs": kwargs}
-        return self._await(self._prepare("child", "sub_workflow", arguments), _field("value", convert))
+        inputs = self._dump(function, kwargs, workflow)
+        exact = None if inputs is None else arguments | {"inputs": inputs | {EXACT_RESULT: True}}
+        return self._await(self._prepare("child", "sub_workflow", arguments, exact), function, "value")
 
     def restart(self, /, **inputs: Any) -> NoReturn:
         """End this execution, and start a new one with an empty history. Inputs that are not given stay the same.
 
         The function unwinds as for an exception, so its `finally` blocks run. Unread signals go to the new execution.
         """
-        inspect.signature(self._run.declared.function).bind_partial(self, **inputs)  # Rejects unknown names.
-        raise RestartRequested(*self._prepare("restart", "restart", {"inputs": self._run.inputs | inputs}))
+        function, stored = self._run.declared.function, self._run.inputs
+        inspect.signature(function).bind_partial(self, **inputs)  # Rejects unknown names.
+        dumped = self._dump(function, inputs, "restart")
+        exact = None if dumped is None else {"inputs": stored | dumped}
+        raise RestartRequested(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))
 
     def now(self) -> datetime:
         """Return the time of the latest event, such as the end of a call, in UTC."""
@@ -197,12 +206,23 @@ class WorkflowContext:
         """Write a line to the execution's log. A replay does not repeat it. `print` works too."""
         self._run.report_log("log", str(message), fields)
 
+    def _dump(
+        self, function: _Function | None, arguments: dict[str, Any], target: str
+    ) -> dict[str, Any] | None:
+        """Return the exact form of the arguments, or None if their receiver gets plain data."""
+        return dump_arguments(function, arguments, target) if function and self._run.version > 1 else None
+
     def _prepare(
-        self, method: str, target: str, arguments: dict[str, Any]
-    ) -> tuple[CallSite, dict[str, Any], str]:
+        self, method: str, target: str, original: dict[str, Any], exact: dict[str, Any] | None = None
+    ) -> _Prepared:
         """Return the site, the stored arguments and the source line of the caller's call."""
         frame, sites = sys._getframe(2), self._run.sites
-        arguments = stored_copy(arguments, f"an argument of {target}")
+        arguments = stored_copy(original if exact is None else exact, f"an argument of {target}")
+        if exact is not None:
+            arguments = ExactArguments(arguments)
+            arguments.original = original
+        elif self._run.version > 1:
+            refuse_masked(original, arguments, target)
         file, line = frame.f_code.co_filename, frame.f_lineno
         for site in sites.by_line.get((file, line), ()):
             if site.accepts(method, target, self._policy, arguments):
@@ -216,23 +236,43 @@ class WorkflowContext:
             retryable=False,
         )
 
-    async def _await(self, call: tuple[CallSite, dict[str, Any], str], convert: Converter | None) -> Any:
+    async def _await(self, call: _Prepared, function: _Function | None, field: str = "") -> Any:
+        """Make a call, and convert its result to the return annotation of `function`."""
         result = await self._run.call(*call)
-        try:
-            return result if convert is None or result is None else convert(result)
-        except (TypeError, ValueError, ArithmeticError, AttributeError, StepFailed) as error:
-            text = f"the result of {call[0].id} does not have its declared type: {error}"
-            raise StepFailed(text, code="invalid_data", retryable=False) from None
+        result = result[field] if field else result
+        return (
+            result
+            if function is None
+            else _load(call, result, hints_of(function)["return"], is_checked=False)
+        )
+
+    async def _signal(self, call: _Prepared, hint: Any) -> Any:
+        payload = (await self._run.call(*call))["payload"]
+        return payload if hint is None else _load(call, payload, hint, is_checked=self._run.version > 1)
+
+    async def _decision(self, call: _Prepared) -> Decision:
+        result = await self._run.call(*call)
+        names = ("approved", "by", "comment", "timed_out", "choice")
+        values = {name: each for name, each in result.items() if name not in (*names, "path", "value")}
+        return Decision(**{name: result[name] for name in names if name in result}, values=values)
+
+
+def _load(call: _Prepared, data: Any, hint: Any, *, is_checked: bool) -> Any:
+    try:
+        return load_value(data, hint, "", is_checked=is_checked)
+    except ConversionError as error:
+        text = f"the result of {call[0].id} does not have its declared type: {error}"
+        raise StepFailed(text, code="invalid_data", retryable=False) from None
 
 
 def _step_call(
     step: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
-) -> tuple[str, dict[str, Any], Converter | None]:
-    """Return the name of a step, its arguments by name, and the converter of its result."""
+) -> tuple[str, dict[str, Any], _Function | None]:
+    """Return the name of a step, its arguments by name, and its function if that is known."""
     declared = step_declaration(step)
     if declared is not None:
         arguments = _by_name(step_signature(declared), args, kwargs) if args else kwargs
-        return declared.name, arguments, converter_of_result(declared.function)
+        return declared.name, arguments, declared.function
     if not isinstance(step, str):
         raise TypeError(f"{step!r} is not a step; decorate it with @step_type")
     return step, with_seconds(kwargs), None
@@ -244,18 +284,3 @@ def _by_name(signature: inspect.Signature, args: tuple[Any, ...], kwargs: dict[s
     if len(args) > len(names):
         raise TypeError("a call cannot fill a `*` parameter; pass a list instead")
     return dict(zip(names, args, strict=False)) | kwargs
-
-
-def _field(name: str, convert: Converter | None) -> Converter:
-    return lambda result: result[name] if convert is None or result[name] is None else convert(result[name])
-
-
-def _decision(result: dict[str, Any]) -> Decision:
-    known = {
-        name: result.pop(name)
-        for name in ("approved", "by", "comment", "timed_out", "choice")
-        if name in result
-    }
-    return Decision(
-        **known, values={name: each for name, each in result.items() if name not in ("path", "value")}
-    )

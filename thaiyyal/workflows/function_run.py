@@ -18,16 +18,15 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any, Final
 
-from thaiyyal.contract.invocation import convert_inputs
 from thaiyyal.step_types import StepFailed
-from thaiyyal.workflows.call_comparison import describe_call, excerpt, is_equivalent
+from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
-from thaiyyal.workflows.stored_values import stored_copy
+from thaiyyal.workflows.stored_values import load_inputs, stored_result
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
 _TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
@@ -223,10 +222,7 @@ class FunctionRun:
 
     def _repeats(self, recorded: list[Any], step: str, arguments: dict[str, Any]) -> bool:
         is_same_step = recorded[0] == step or self.matched is not None
-        return is_same_step and (
-            recorded[1] == arguments
-            or is_equivalent(recorded[1], arguments, self.execution_id if self._is_fork else "")
-        )
+        return is_same_step and repeats(recorded[1], arguments, self.execution_id if self._is_fork else "")
 
     async def call(self, site: CallSite, arguments: dict[str, Any], location: str) -> Any:
         """Make a call, and return its plain result. Cancelling the task cancels the call."""
@@ -315,10 +311,12 @@ class FunctionRun:
         """Run the function. Its remaining tasks are then cancelled and awaited, as in `asyncio.run`."""
         error: BaseException | None = None
         try:
-            inputs = convert_inputs(self.declared.function, self.inputs)
+            inputs = load_inputs(self.declared.function, self.inputs, is_checked=self.version > 1)
             coroutine = self.declared.function(ctx, **inputs)
             self.frame = getattr(coroutine, "cr_frame", None)
-            self.result = stored_copy(await coroutine, "the result of the function")
+            self.result = stored_result(
+                self.declared.function, await coroutine, is_exact=self.has_exact_result
+            )
         except BaseException as raised:
             error = raised
         self._has_returned, ended_at = True, self.received - 1

@@ -1,12 +1,21 @@
-"""Checks that the engine can store the arguments and the result of a workflow function."""
+"""Converts the values that enter and leave a workflow function, and checks that the engine can store them.
+
+A function of version 1 sends plain data, and accepts a string, a number or a boolean in place of another.
+"""
 
 from __future__ import annotations
 
+import inspect
+from collections.abc import Callable, Mapping
+from functools import cache
 from itertools import chain
 from typing import Any, Final
 
+from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, to_data
+from thaiyyal.contract.invocation import hint_of
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.guards import unguarded
 
 bytes_max: Final = 62 * 1024 * 1024
 """The maximum size of the arguments of one call, or of the result of a workflow function."""
@@ -26,7 +35,74 @@ def stored_copy(value: Any, what: str) -> Any:
         return copy
     except (NotPlain, UnicodeError) as error:
         reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
-        raise StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False) from None
+        raise _not_storable(what, reason) from None
+
+
+def _not_storable(what: str, reason: object) -> StepFailed:
+    return StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False)
+
+
+def dump_arguments(function: Callable[..., Any], arguments: Mapping[str, Any], target: str) -> dict[str, Any]:
+    """Return the exact form of the arguments of a step or a workflow function, or raise `StepFailed`."""
+    try:
+        with unguarded():
+            return {name: dump(each, hint_of(function, name), name) for name, each in arguments.items()}
+    except ConversionError as error:
+        raise _not_storable(f"an argument of {target}", error) from None
+
+
+def refuse_masked(arguments: Mapping[str, Any], stored: Mapping[str, Any], target: str) -> None:
+    """Raise `StepFailed` if the plain form of the arguments has asterisks in place of a Pydantic secret."""
+    try:
+        if any(type(each) not in (str, int, float) for each in arguments.values()) and b"*" * 10 in pack(
+            stored
+        ):
+            to_data(arguments)
+    except ConversionError as error:
+        raise _not_storable(f"an argument of {target}", error) from None
+
+
+def stored_result(function: Callable[..., Any], value: Any, *, is_exact: bool) -> Any:
+    """Return the result of a workflow function as the engine stores it, or raise `StepFailed`."""
+    what = "the result of the function"
+    try:
+        with unguarded():
+            data = dump(value, hints_of(function)["return"], is_result=True) if is_exact else value
+    except ConversionError as error:
+        raise _not_storable(what, error) from None
+    return stored_copy(data, what)
+
+
+def load_value(data: Any, hint: Any, name: str, *, is_checked: bool) -> Any:
+    """Restore a value, or raise `ConversionError`. Unless it `is_checked`, plain data need not have its type."""
+    try:
+        return load(data, hint, name)
+    except ConversionError:
+        if is_checked:
+            raise
+        return data if data is None else load(data, hint, name, strict=False)
+
+
+def load_inputs(
+    function: Callable[..., Any], inputs: Mapping[str, Any], *, is_checked: bool
+) -> dict[str, Any]:
+    """Return a copy of the inputs that a workflow function declares, with their annotated types."""
+    names = _input_names(function)
+    try:
+        return {
+            name: load_value(each, hint_of(function, name), name, is_checked=is_checked)
+            for name, each in inputs.items()
+            if names is None or name in names
+        }
+    except ConversionError as error:
+        raise StepFailed(str(error), code="invalid_data", retryable=False) from None
+
+
+@cache
+def _input_names(function: Callable[..., Any]) -> frozenset[str] | None:
+    _, *parameters = inspect.signature(function).parameters.values()
+    takes_all = any(each.kind is each.VAR_KEYWORD for each in parameters)
+    return None if takes_all else frozenset(each.name for each in parameters)
 
 
 def _is_too_deep(value: Any) -> bool:

@@ -166,7 +166,7 @@ def test_a_mistake_in_the_source_is_found_at_deployment(load, line, advice):
         ("getattr(random, 'random')()", "forbidden_call", "ctx.random()"),
         ("import socket; socket.getaddrinfo('127.0.0.1', 1)", "forbidden_call", "ctx.call()"),
         ("await asyncio.to_thread(print)", "forbidden_call", "ctx.call()"),
-        ("await ctx.call(write, {1, 2})", "not_storable", "make it a list"),
+        ("await ctx.call(write, [object()])", "not_storable", "[0]: a value of type object"),
         ("await ctx.call(write, '\\ud800')", "not_storable", "Unicode"),
         ("await getattr(ctx, 'call')(write, 1)", "call_unknown", "ctx.call("),
         ("[other] = [ctx]; await other.call(write, 1)", "call_unknown", "WorkflowContext"),

@@ -1,0 +1,265 @@
+"""Converts a value to the JSON data from which the receiver's annotation restores it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections import deque
+from collections.abc import Iterable, Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from itertools import repeat
+from pathlib import PurePath
+from typing import Any, Final, Literal, Union, get_args
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from thaiyyal.contract.conversion.comparison import difference, fields_of, is_same
+from thaiyyal.contract.conversion.loading import TAGGED, input_names, load_shape
+from thaiyyal.contract.conversion.shapes import (
+    ARRAYS,
+    JSON_SCALARS,
+    MAPPINGS,
+    NOT_IN_HISTORY,
+    TAG,
+    UNSET,
+    ConversionError,
+    Shape,
+    is_model,
+    shape_of,
+)
+
+_ANY: Final = shape_of(Any)
+_UNCHANGED: Final = frozenset(JSON_SCALARS) - {float}
+_FLOAT_EXACT_MAX: Final = 2**53
+
+
+def dump(value: Any, hint: Any, name: str = "", *, is_result: bool = False) -> Any:
+    """Return the data from which `load` restores this value, or raise `ConversionError`.
+
+    In a result, a record without an annotation becomes a `dict`, and plain data need not have the annotated type.
+    """
+    if type(value) is hint and hint in _UNCHANGED:
+        return value
+    shape = shape_of(hint)
+    data = _Dumper(has_tags=True, is_result=is_result).run(value, shape, name)
+    try:
+        arrived = load_shape(data, shape, name)
+    except ConversionError:
+        if not is_result:
+            raise
+        arrived = value if value is None else load_shape(data, shape, name, strict=False)
+    if error := difference(value, arrived, name, allows_conversion=True):
+        raise error
+    return data
+
+
+def to_data(value: Any, name: str = "") -> Any:
+    """Return JSON data and files for a receiver whose annotation is unknown, or raise `ConversionError`."""
+    return _Dumper(has_tags=False, is_result=False).run(value, _ANY, name)
+
+
+class _Dumper:
+    def __init__(self, *, has_tags: bool, is_result: bool) -> None:
+        self._has_tags, self._is_result = has_tags, is_result
+
+    def run(self, value: Any, shape: Shape, path: str) -> Any:
+        try:
+            return self._dump(value, shape, path)
+        except RecursionError:
+            raise ConversionError(path, "it is nested too deeply, or contains itself") from None
+
+    def _dump(self, value: Any, shape: Shape, path: str) -> Any:
+        if type(value) in _UNCHANGED:
+            return value
+        if shape.kind is Union:
+            return self._member(value, shape, path)
+        data = self._untagged(value, shape, path)
+        if not self._has_tags or (shape.kind is not Any and shape.is_known):
+            return data
+        kind = type(value)
+        if kind is datetime and value.utcoffset() is not None and "[" not in data:
+            return value  # The engine has this type, and files.
+        if kind is type(data) or isinstance(value, bytes):
+            return data
+        if TAGGED.get(kind.__name__) is kind:
+            return _tagged(kind.__name__, data)
+        is_equal = value == data if isinstance(value, Enum) else self._is_result
+        if isinstance(value, str | int | float | Mapping) and not isinstance(value, Enum):
+            return data  # such as NumPy's float64, or a defaultdict
+        if (self._is_result and is_equal) or not shape.is_known:
+            return data
+        raise ConversionError(
+            path, f"a {kind.__name__} can be restored only by an annotation that names it; add one"
+        )
+
+    def _untagged(self, value: Any, shape: Shape, path: str) -> Any:
+        if isinstance(value, Enum):
+            return to_data(value.value, path)
+        if is_model(type(value)):
+            return self._model(value, path)
+        if (fields := fields_of(value)) is not None or isinstance(value, Mapping):
+            return self._object(value if fields is None else fields, shape, path)
+        if not isinstance(value, list | tuple | set | frozenset | deque):
+            return _scalar(value, shape, path)
+        is_fixed = shape.is_fixed_tuple and len(value) == len(shape.parts)
+        parts: Iterable[Shape] = (
+            shape.parts if is_fixed else repeat(shape.parts[0] if shape.kind in ARRAYS else _ANY)
+        )
+        items = [
+            each if type(each) in _UNCHANGED else self._dump(each, part, f"{path}[{at}]")
+            for at, (each, part) in enumerate(zip(value, parts, strict=False))
+        ]
+        return sorted(items, key=repr) if isinstance(value, set | frozenset) else items
+
+    def _object(self, value: Mapping[Any, Any], shape: Shape, path: str) -> Any:
+        keys, values = shape.parts if shape.kind in MAPPINGS else (_ANY, _ANY)
+        if hasattr(shape.kind, "__dataclass_fields__") and (unknown := value.keys() - shape.fields.keys()):
+            raise ConversionError(path, f"{shape.name} has no field {min(map(str, unknown))}")
+        items = {
+            key: each
+            if type(each) in _UNCHANGED
+            else self._dump(each, shape.fields.get(key, values), f"{path}.{key}")
+            for key, each in value.items()
+        }
+        if keys.kind in (str, Any) and all(type(key) is str for key in items) and TAG not in items:
+            return items
+        texts = [to_data(key, path) for key in items]
+        data = {
+            text if type(text) is str else json.dumps(text, default=repr): each
+            for text, each in zip(texts, items.values(), strict=True)
+        }
+        if len(data) < len(items) and not self._has_tags:
+            raise ConversionError(path, "two of its keys are equal as strings")
+        if not self._has_tags or (
+            len(data) == len(items) and TAG not in data and keys.kind not in (Any, Union)
+        ):
+            return data
+        kind = type(value).__name__ if type(value).__name__ in TAGGED else "dict"
+        return {TAG: kind, "value": [[self._dump(key, keys, path), each] for key, each in items.items()]}
+
+    def _member(self, value: Any, union: Shape, path: str) -> Any:
+        """Dump a member of a union, with a tag if its data would be restored as another member."""
+        others = [each for each in union.parts if each.kind is not type(None)]
+        if len(others) == 1:
+            return self._dump(value, others[0], path)
+        members = [each for each in others if _is_member(value, each)]
+        error = None
+        for member in members or [each for each in others if _is_member(value, each, is_exact=False)]:
+            try:
+                data = self._dump(value, member, path)
+                tagged = {**data, TAG: member.name} if member.is_record and type(data) is dict else None
+                return _first_restored(
+                    [data, tagged or _tagged(member.name, data)], value, union, path, not members
+                )
+            except ConversionError as failed:
+                error = error or failed
+        if error is not None:
+            raise error
+        return self._dump(value, _ANY, path) if _ANY in others else to_data(value, path)
+
+    def _model(self, value: Any, path: str) -> Any:
+        """Dump a Pydantic model in its input form. A field is left out if it is not set and has a fixed default."""
+        model = type(value)
+        shape, keys, declared = shape_of(model), input_names(model), model.model_fields
+        unset = [name for name in declared if name not in value.model_fields_set]
+        names = [
+            name
+            for name in declared
+            if name not in unset or not is_same(getattr(value, name), declared[name].default)
+        ]
+        data = self._object(value.model_extra or {}, _ANY, path)
+        for name in names:
+            try:
+                data[keys[name]] = self._dump(getattr(value, name), shape.fields[name], f"{path}.{name}")
+            except ConversionError as failed:
+                if NOT_IN_HISTORY in str(failed) or name not in (serialized := _serialized(value)):
+                    raise
+                data[keys[name]] = serialized[name]  # a type that only Pydantic knows, such as a URL
+        plain = data.get("root", _serialized(value).get("root")) if model.__pydantic_root_model__ else data
+        if not self._has_tags:
+            return plain
+        tagged = {**data, TAG: shape.name} | (
+            {UNSET: generated} if (generated := [each for each in names if each in unset]) else {}
+        )
+        try:
+            return _first_restored([plain, tagged], value, shape, path)
+        except ConversionError as failed:
+            with contextlib.suppress(
+                ConversionError
+            ):  # A validator may need the form that a serializer writes.
+                own = {keys[name]: each for name, each in _serialized(value).items() if name in names}
+                return _first_restored([data | own], value, shape, path)
+            raise failed from None
+
+
+def _serialized(value: Any) -> dict[str, Any]:
+    """Return the fields of a model as Pydantic serializes them, or nothing if it cannot."""
+    try:
+        found = value.model_dump(mode="json", by_alias=False, round_trip=True, warnings=False)
+    except (TypeError, ValueError):
+        return {}
+    return {"root": found} if value.__pydantic_root_model__ else found if type(found) is dict else {}
+
+
+def _first_restored(
+    forms: list[Any], value: Any, shape: Shape, path: str, allows_conversion: bool = False
+) -> Any:
+    """Return the first form that is restored as the value, or raise the error of the last."""
+    for data in forms:
+        try:
+            error = difference(
+                value, load_shape(data, shape, path), path, allows_conversion=allows_conversion
+            )
+        except ConversionError as failed:
+            error = failed
+        if error is None:
+            return data
+    assert error is not None
+    raise error
+
+
+def _tagged(name: str, data: Any) -> Any:
+    is_mapping = TAGGED.get(name) in MAPPINGS and type(data) is dict
+    if type(data) is dict and data.get(TAG) == name:
+        return data
+    return {TAG: name, "value": [list(pair) for pair in data.items()] if is_mapping else data}
+
+
+def _is_member(value: Any, member: Shape, *, is_exact: bool = True) -> bool:
+    if member.kind is Literal:
+        return any(value is each for each in get_args(member.hint))
+    kind = dict if member.is_typed_dict else member.kind
+    if is_exact:
+        return type(value) is (ARRAYS | MAPPINGS).get(kind, kind)
+    return kind is not Any and member.is_known and isinstance(value, kind)
+
+
+def _scalar(value: Any, shape: Shape, path: str) -> Any:
+    reason = f"a value of type {type(value).__name__} cannot be stored"
+    if isinstance(value, float):  # The engine does not tell 2.0 from 2.
+        return int(value) if value.is_integer() and abs(value) <= _FLOAT_EXACT_MAX else float(value)
+    if isinstance(value, str | int):
+        return str.__str__(value) if isinstance(value, str) else int(value)
+    if isinstance(value, bytes | bytearray | memoryview):
+        return value if isinstance(value, bytes) else bytes(value)
+    if isinstance(value, Decimal) and (not value.is_finite() or shape.kind in (int, float)):
+        reason = (
+            f"expected `{shape.name}`, got a Decimal" if value.is_finite() else "a Decimal must be finite"
+        )
+    elif isinstance(value, Decimal | UUID | PurePath):
+        return str(value)
+    elif isinstance(value, timedelta):
+        return msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds))
+    elif isinstance(value, datetime) and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+        return f"{value.isoformat()}[{value.tzinfo.key}]"
+    elif isinstance(value, datetime | time) and value.tzinfo and value.tzinfo.utcoffset(None) is None:
+        reason = "its time zone cannot be stored; use a datetime with a zoneinfo.ZoneInfo, or a fixed offset"
+    elif isinstance(value, date | time):
+        return value.isoformat()
+    elif hasattr(value, "get_secret_value"):
+        reason = NOT_IN_HISTORY
+    raise ConversionError(path, reason)
