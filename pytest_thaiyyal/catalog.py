@@ -15,8 +15,8 @@ import msgspec
 
 from cli.common.files import read_workflow_file
 from cli.project.layout import find_project
+from cli.project.project_sources import workflow_modules
 from cli.project.python_files import module_name
-from cli.project.steps_package import workflow_modules
 from cli.workflows.folder_files import read_folder
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition

@@ -45,9 +45,12 @@ def main(
 def _describe(folder: str, advice: str, modules: tuple[str, ...]) -> dict[str, Any]:
     """Return the description, or `errors`: the file, line and message of each."""
     from thaiyyal.contract.introspection import describe_all
+    from thaiyyal.host.missing_files import missing_file_hint, remember_deployed_files
     from thaiyyal.step_types import StepTypeError, registered
     from thaiyyal.workflows.errors import WorkflowInvalid
 
+    names = glob.glob("**", root_dir=folder, recursive=True, include_hidden=True)
+    remember_deployed_files(folder, [name for name in names if os.path.isfile(f"{folder}/{name}")])
     errors = []
     for module in modules:
         try:
@@ -57,7 +60,7 @@ def _describe(folder: str, advice: str, modules: tuple[str, ...]) -> dict[str, A
             places += [
                 (each.filename, each.lineno or 1) for each in traceback.extract_tb(error.__traceback__)
             ]
-            text = str(error)
+            text = str(error).replace(f"{folder}/", "") + missing_file_hint(error)
             if isinstance(error, SyntaxError):
                 places.append((error.filename or "", error.lineno or 1))
                 text = error.msg

@@ -19,8 +19,9 @@ from cli.common.files import read_object, read_text
 from cli.project.code_workflows import add_code_workflows
 from cli.project.config import ProjectConfig, read_config, unknown_key_message
 from cli.project.layout import Project, document_files
+from cli.project.project_sources import workflow_modules
 from cli.project.python_files import StepsInvalid
-from cli.project.steps_package import CodePackage, read_steps, workflow_modules
+from cli.project.steps_package import CodePackage, read_steps
 from cli.triggers.calendar_builder import make_calendar
 from cli.workflows.definition_files import form_of
 from cli.workflows.findings import describe_problem

@@ -97,9 +97,9 @@ def source_files(folder: Path, report: Callable[[str], None] = lambda problem: N
     found = []
     for parent, folders, names in os.walk(folder, onerror=report_error, followlinks=True):
         folders[:] = [
-            name for name in folders if _is_source(name) and not _is_cycle(folder, Path(parent, name))
+            name for name in folders if is_source(name) and not _is_cycle(folder, Path(parent, name))
         ]
-        for path in (Path(parent, name) for name in sorted(names) if _is_source(name)):
+        for path in (Path(parent, name) for name in sorted(names) if is_source(name)):
             if not path.suffix and os.path.islink(path) and not os.path.exists(path):
                 report(f"{path}: the target of this symlink does not exist")
             else:  # A broken symlink to a file is reported when it is read.
@@ -110,10 +110,15 @@ def source_files(folder: Path, report: Callable[[str], None] = lambda problem: N
 def document_files(folder: Path, report: Callable[[str], None]) -> list[Path]:
     """Return the `source_files` of a folder of JSON and YAML files, and also report those with a wrong extension."""
     paths = source_files(folder, report)
+    report_wrong_endings(paths, report)
+    return paths
+
+
+def report_wrong_endings(paths: list[Path], report: Callable[[str], None]) -> None:
+    """Report the files that look like JSON or YAML documents, but would not be read."""
     for path in paths:
         if path.name.lower().endswith(_WRONG_ENDINGS):
             report(f"{path}: only .json, .yaml and .yml files are read here")
-    return paths
 
 
 def _is_cycle(top: Path, folder: Path) -> bool:
@@ -124,7 +129,8 @@ def _is_cycle(top: Path, folder: Path) -> bool:
     return any(each.resolve().is_relative_to(folder.resolve()) for each in above)
 
 
-def _is_source(name: str) -> bool:
+def is_source(name: str) -> bool:
+    """Return whether a file or folder is neither hidden, nor a cache, nor an editor's temporary file."""
     return not (
         name.startswith((".", "#"))
         or name.endswith(

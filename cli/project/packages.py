@@ -197,7 +197,7 @@ class ProjectPackages(WorkflowValidator):
         )
         item.changes = [f"+ {name}" for name in sorted(names - before)]
         item.changes += [f"- {name}" for name in sorted(before - names)]
-        item.changes += [f"includes the file {path}" for path in code.files if not path.endswith(".py")]
+        item.changes += [f"includes the file {path}" for path in code.data_files]
         self._planned[item.title] = described
         if self._prunes and (surplus := await steps_package.surplus_versions(self.client, stored)):
             changes = [f"- {pin}, with the old workflow versions that use it" for pin in surplus]
@@ -264,7 +264,10 @@ class ProjectPackages(WorkflowValidator):
     async def _upload(
         self, kind: str, steps: CodePackage, version: str, previous: Package | None
     ) -> list[str]:
-        return _added_lines(kind, await steps_package.upload(self.client, steps, version, previous))
+        lines = _added_lines(kind, await steps_package.upload(self.client, steps, version, previous))
+        if steps.data_files and previous is None:  # The plan of a changed package has listed them.
+            lines.append(f"data files: {abbreviate_list(steps.data_files)}")
+        return lines + steps.omissions
 
     async def _delete(self, kind: str, pins: Sequence[str]) -> list[str]:
         deleted = await steps_package.delete_unused(self.client, pins)

@@ -30,34 +30,44 @@ class SourceFiles:
     """Collects the files of a package. `contents` has them by their path below `root`, such as `steps/orders.py`.
 
     `imports_libraries` says whether any file imports a module that is neither local nor always available.
+    data_files.py fills the rest: `used` names the data files that the code uses, `left_out` says why some are not in
+    the package, and `watched` has the other paths whose change can add or remove one.
     """
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.contents: dict[str, bytes] = {}
         self.imports_libraries = False
-        self._size = 0
+        self.size = 0
+        self.used: set[str] = set()
+        self.left_out: dict[str, str] = {}
+        self.watched: set[Path] = set()
 
     def add(self, paths: Sequence[Path]) -> None:
-        """Add files, and all local modules that they import, directly or not. Raises `StepsInvalid`."""
+        """Add Python files, and all local modules that they import, directly or not. Raises `StepsInvalid`."""
         waiting = list(paths)
         for path in waiting:  # The list grows during the loop.
             name = path.relative_to(self.root).as_posix()
             if name in self.contents:
                 continue
-            content = self.contents[name] = read_file(path)
-            self._size += len(content)
-            if self._size > value_bytes_max:
-                raise StepsInvalid(
-                    f"{path}: the code is larger than {value_bytes_max} bytes; move data files out of it"
-                )
-            if path.suffix == ".py":
-                package = PurePosixPath(name).parent.parts
-                waiting += self._files_of(package)
-                for module in _imported_modules(package, content):
-                    if module[0] not in _ALWAYS_AVAILABLE:
-                        waiting += (found := self._files_of(module))
-                        self.imports_libraries |= not found
+            self.store(name, content := read_file(path))
+            package = PurePosixPath(name).parent.parts
+            waiting += self._files_of(package)
+            for module in _imported_modules(package, content):
+                if module[0] not in _ALWAYS_AVAILABLE:
+                    waiting += (found := self._files_of(module))
+                    self.imports_libraries |= not found
+
+    def store(self, name: str, content: bytes) -> None:
+        """Add one file. Raises `StepsInvalid` if the package becomes too large."""
+        self.contents[name] = content
+        self.size += len(content)
+        if self.size > value_bytes_max:
+            text = f"the code and its data files are larger than {value_bytes_max >> 20} MiB"
+            raise StepsInvalid(f"{self.root / name}: {text}; read large data from a storage service")
+
+    def count_modules(self) -> int:
+        return sum(name.endswith(".py") for name in self.contents)
 
     def _files_of(self, module: Sequence[str]) -> list[Path]:
         """Return the local files that Python runs to import a module."""

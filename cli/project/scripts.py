@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cli.project.code_workflows import add_code_workflows
 from cli.project.config import ProjectConfig
+from cli.project.data_files import DataFiles
 from cli.project.files import ProjectFiles
 from cli.project.layout import Project, find_project
 from cli.project.python_files import SourceFiles, StepsInvalid, declares_workflows, module_name
@@ -43,6 +44,7 @@ def script_packages(paths: Sequence[Path]) -> list[CodePackage]:
         if name not in found:
             sources = SourceFiles(root)
             sources.add([file])
+            DataFiles(sources).add_used()
             folders = [root / each for each in file.relative_to(root).parents]
             folders += [root / ".."] if os.path.basename(os.path.abspath(root)) == "src" else []
             found[name] = CodePackage.of(name, file, sources, [module], folders)

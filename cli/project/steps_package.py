@@ -15,7 +15,7 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -29,7 +29,8 @@ from cli.integrations.local_environments import library_folder
 from cli.integrations.package_upload import resolve_and_add
 from cli.project.dependencies import Dependencies, read_dependencies
 from cli.project.layout import Project, source_files
-from cli.project.python_files import SourceFiles, StepsInvalid, declares_workflows, module_name
+from cli.project.project_sources import project_sources, workflow_modules
+from cli.project.python_files import SourceFiles, StepsInvalid, module_name
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
 from node.helper_process import INHERITED_VARIABLES
 from node.language.packages.descriptions import PackageDescription
@@ -41,12 +42,8 @@ versions_max: Final = 10
 history_versions_max: Final = 200
 """The number of newest versions that are retained while an ended execution needs them for a retry or a fork."""
 import_s_max: Final = 60.0
+_OMISSIONS_MAX: Final = 10
 _DESCRIBE_PROGRAM: Final = str(Path(__file__).with_name("describe_steps.py"))
-_SECRET_FILE: Final = re.compile(
-    r".*\.(env|env\.\w+|key|pem|p12|pfx|jks|keystore)|id_(rsa|dsa|ecdsa|ed25519)"
-    r"|(credentials|secrets?)(\.(json|ya?ml|toml|ini|txt))?",
-    re.IGNORECASE,
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +51,7 @@ class CodePackage:
     """A snapshot of the code of a package. `files` has the content by path below `root`, such as `steps/orders.py`.
 
     `location` is the file or folder that messages name. Importing `modules` declares the steps and workflows.
+    `left_out` and `watched` are those of `SourceFiles`.
     """
 
     root: Path
@@ -63,6 +61,8 @@ class CodePackage:
     dependencies: Dependencies
     modules: tuple[str, ...] = field(compare=False)
     files: Mapping[str, bytes] = field(compare=False, repr=False)
+    left_out: Mapping[str, str] = field(compare=False, repr=False)
+    watched: Collection[Path] = field(compare=False, repr=False)
 
     @classmethod
     def of(
@@ -77,7 +77,28 @@ class CodePackage:
         files, dependencies = sources.contents, read_dependencies(sources, folders)
         hashes = [(name, hashlib.sha256(content).hexdigest()) for name, content in sorted(files.items())]
         digest = hashlib.sha256(json.dumps([*hashes, *dependencies.requirements]).encode()).hexdigest()[:12]
-        return cls(sources.root, location, package, digest, dependencies, tuple(modules), files)
+        return cls(
+            sources.root,
+            location,
+            package,
+            digest,
+            dependencies,
+            tuple(modules),
+            files,
+            sources.left_out,
+            sources.watched,
+        )
+
+    @property
+    def data_files(self) -> list[str]:
+        return sorted(name for name in self.files if not name.endswith(".py"))
+
+    @property
+    def omissions(self) -> list[str]:
+        """A line for each of the first files that the code uses, but that are not deployed."""
+        lines = [f"{self.root / name} is not deployed, because {why}" for name, why in self.left_out.items()]
+        more = len(lines) - _OMISSIONS_MAX
+        return lines[:_OMISSIONS_MAX] + [f"{more} more files are not deployed"] * (more > 0)
 
     def is_content_of(self, stored: Package) -> bool:
         return stored.version.endswith(f"+h{self.digest}")
@@ -93,35 +114,17 @@ def package_name(project_name: str) -> str:
     return "-".join(["project", *re.findall("[a-z0-9]+", project_name.lower())])
 
 
-def workflow_modules(project: Project) -> list[Path]:
-    """Return the Python files in workflows/ that declare workflows. Raises `StepsInvalid`."""
-    return list(filter(declares_workflows, source_files(project.workflows)))
-
-
 def read_steps(project: Project, project_name: str) -> CodePackage | None:
     """Read steps/ and the code workflows, or return None if the project has neither. Raises `StepsInvalid`."""
     problems: list[str] = []
-    paths = source_files(project.steps, problems.append)
+    source_files(project.steps, problems.append)
     if problems:
         raise StepsInvalid(*problems)
     steps, workflows = project.step_modules(), workflow_modules(project)
     if not steps and not workflows:
         return None
     modules = [module_name(project.root, path) for path in (*steps, *workflows)]
-    for path in paths:
-        name = os.fsencode(path.relative_to(project.steps))
-        if (readable := name.decode(errors="replace")).encode() != name:
-            raise StepsInvalid(
-                f"{project.steps / readable}: rename the file, because its name is not valid UTF-8"
-            )
-    if secret := [path for path in paths if _SECRET_FILE.fullmatch(path.name)]:
-        advice = (
-            "files with this name usually hold secrets, and steps/ is uploaded unencrypted. Move the file out of "
-            'steps/, store each value with `thaiyyal-node secrets set NAME`, and read it with ctx.secret("NAME")'
-        )
-        raise StepsInvalid(*(f"{path}: {advice}" for path in secret))
-    sources = SourceFiles(project.root)
-    sources.add([*paths, *workflows])
+    sources = project_sources(project, workflows)
     for folder in ("steps", *["workflows"] * bool(workflows)):
         sources.contents.setdefault(f"{folder}/__init__.py", b"")
     location = project.steps if steps else project.workflows
@@ -132,7 +135,8 @@ def describe(steps: CodePackage, version: str) -> PackageDescription:
     """Import the code in a subprocess, and describe it as a node would. Raises `StepsInvalid`."""
     found = _import_in_subprocess(steps, local_libraries(steps))
     if "problems" in found:
-        raise StepsInvalid(*found["problems"])
+        is_file_missing = any("FileNotFoundError" in each for each in found["problems"])
+        raise StepsInvalid(*found["problems"], *steps.omissions * is_file_missing)
     return msgspec.convert({**found, "name": steps.package, "version": version}, PackageDescription)
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 from cli.common import exits
 from cli.project.layout import Project, source_files
 from cli.project.master_key import create_master_key, has_node_data
+from cli.project.project_sources import workflow_folder_files
 from cli.project.python_files import StepsInvalid
 from cli.project.scripts import read_scripts, script_packages
 from cli.project.steps_package import CodePackage, read_steps
@@ -124,12 +125,16 @@ class FileWatcher(ABC):
         self._errors = [line for line in self._errors if not line.startswith(saved)]
 
     def _find_code_files(self, previous: list[Path]) -> list[Path]:
-        """Return the files of the code and of its dependencies, or `previous` if the code cannot be read."""
+        """Return the files of the code, its data and its dependencies, or `previous` if the code cannot be read."""
         try:
             return [
                 path
                 for code in self._code()
-                for path in (*(code.root / name for name in code.files), code.dependencies.file)
+                for path in (
+                    *(code.root / name for name in code.files),
+                    *code.watched,
+                    code.dependencies.file,
+                )
                 if path is not None
             ]
         except (StepsInvalid, exits.Stop, OSError):
@@ -185,9 +190,10 @@ class ProjectWatcher(FileWatcher):
 
     def _find_removals(self, previous: dict[Path, str]) -> dict[Path, str]:
         """Return the command that removes each file's resource. A workflow that cannot be parsed retains its ID."""
-        removals = {}
-        for path in filter(form_of, self._synced):
-            folder = path.relative_to(self._project.root).parts[0]
+        removals, project = {}, self._project
+        others = (path for path in self._synced if not path.is_relative_to(project.workflows))
+        for path in filter(form_of, (*workflow_folder_files(project.workflows), *others)):
+            folder = path.relative_to(project.root).parts[0]
             if removal := _REMOVALS.get(folder):
                 try:
                     name = (
@@ -262,7 +268,7 @@ class ProjectCluster(DevCluster):
 
     def _print_welcome(self) -> None:
         _print_console_link(self._children[0].api)
-        workflows = list(filter(form_of, source_files(self._project.workflows)))
+        workflows = list(filter(form_of, workflow_folder_files(self._project.workflows)))
         if workflows:
             _print_line(
                 f"Try, in another terminal: thaiyyal-node run {shlex.quote(os.path.relpath(workflows[0]))}"

@@ -21,7 +21,8 @@ from cli.access.signing_keys import read_key_or_signature
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, checked_source, file_bytes_max, read_bytes, read_text
 from cli.common.node_labels import with_node_labels
-from cli.project.layout import document_files, find_project
+from cli.project.layout import find_project
+from cli.project.project_sources import workflow_folder_files
 from cli.ui.output import one_line
 from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
 from cli.workflows.findings import SourceFile
@@ -71,7 +72,7 @@ class WorkflowFolder:
 def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
     """Read a folder, and add the node labels `on` to each definition."""
     folder, in_project = WorkflowFolder(path), is_project_workflows(path)
-    names = document_files(path, folder.problems.append) if in_project else list_folder_files(path)
+    names = workflow_folder_files(path, folder.problems.append) if in_project else list_folder_files(path)
     signatures = [each for each in names if each.suffix.lower() == ".sig"]
     for each in filter(form_of, names):
         id = id_of(each)

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.connections import ConnectionFailed
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
+from thaiyyal.host.missing_files import missing_file_hint
 from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
 from thaiyyal.step_types import StepFailed, reported_doubt
 
@@ -121,7 +122,9 @@ def pack_failure(error: BaseException) -> bytes:
     elif isinstance(error, MemoryError):
         found = Failure("the step ran out of memory", "out_of_memory", type=kind)
     else:
-        found = Failure(f"{kind}: {error}".removesuffix(": "), "step_failed", type=kind)
+        found = Failure(
+            f"{kind}: {error}".removesuffix(": ") + missing_file_hint(error), "step_failed", type=kind
+        )
     return pack(found._replace(message=found.message[:_MESSAGE_CHARS_MAX]))
 
 

@@ -18,6 +18,7 @@ from thaiyyal.host import wire
 from thaiyyal.host.channel import NodeChannel, pack_failure
 from thaiyyal.host.libraries import provide_msgspec
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
+from thaiyyal.host.missing_files import remember_deployed_files
 from thaiyyal.step_types import StepFailed
 
 ENTRY_POINTS: Final = "thaiyyal.steps"
@@ -85,6 +86,8 @@ def _load(name: str, folder: str) -> dict[str, str]:
         raise StepFailed(
             f'it is not a step package: its pyproject.toml needs [project.entry-points."{ENTRY_POINTS}"]'
         )
+    if name.startswith(("project-", "code-")):
+        remember_deployed_files(folder, map(str, found.files or ()))
     for entry in entries:
         try:
             entry.load()

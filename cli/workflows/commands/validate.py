@@ -28,7 +28,7 @@ import click
 from cli.common import exits
 from cli.common.files import InvalidDocumentFile, read_workflow_file
 from cli.common.options import complete_file_path, json_option, node_option
-from cli.project.layout import find_project, source_files
+from cli.project.layout import find_project
 from cli.ui.hints import with_program_name
 from cli.ui.output import err_console, note, out_console, print_json
 from cli.workflows.findings import SourceFile, format_finding
@@ -101,12 +101,13 @@ def command(
 
 
 def _project_workflows() -> tuple[str, ...]:
+    from cli.project.project_sources import workflow_folder_files
     from cli.project.python_files import StepsInvalid, declares_workflows
     from cli.workflows.definition_files import form_of
 
     project = find_project()
     try:
-        found = source_files(project.workflows) if project else ()
+        found = workflow_folder_files(project.workflows) if project else ()
         paths = [path for path in found if form_of(path) or declares_workflows(path)]
     except StepsInvalid as error:
         raise exits.Stop("\n".join(error.args), exits.NOT_OK) from None

@@ -252,6 +252,27 @@ def test_a_project_uses_its_libraries_on_a_node_and_in_a_local_run(
     assert (result(node, "a"), result(node, "b")) == (19, 19)
 
 
+def test_a_step_reads_its_data_files_on_a_node_and_in_a_local_run(node: EmbeddedNode) -> None:
+    read = '(Path(__file__).parent / "rates.json").read_text() + PLANS'
+    head = "from pathlib import Path\nfrom shared.plans import PLANS"
+    plans = (
+        'from importlib.resources import files\nPLANS = files("shared").joinpath("plans.json").read_text()'
+    )
+    write({"thaiyyal.toml": "", "shared/plans.py": plans, "shared/plans.json": "1"})
+    write({"workflows/a.py": notifier("a", read, head), "workflows/rates.json": "2"})
+    ok(run_cli("validate"))
+    assert json.loads(ok(run_cli("run", "workflows/a.py", "--local", "--json")))["final_output"] == "21"
+    ok(node.cli("apply"))
+    assert result(node, "a") == "21"
+    write({".gitignore": "rates.json"})
+    assert "workflows/rates.json is not deployed" in ok(node.cli("apply"))
+    with node.client() as client:
+        error = client.wait(client.start(workflow_id="a").id).error
+    assert error is not None
+    assert "workflows/rates.json was not deployed" in error.message
+    assert error.message.endswith(": shared/plans.json")
+
+
 def test_a_new_project_has_a_code_workflow_that_apply_and_prune_manage(
     node: EmbeddedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -279,3 +300,10 @@ def test_dev_deploys_a_file_whenever_it_or_one_of_its_imports_is_saved() -> None
         eventually(lambda: node.result("a") == 2)
         write({"rates.py": "RATE = 3"})
         eventually(lambda: node.result("a") == 3)
+        total = 'sum(int(each.read_text()) for each in Path(__file__).with_name("data").iterdir())'
+        write({"data/first": "4", "rates.py": f"from pathlib import Path\nRATE = {total}"})
+        eventually(lambda: node.result("a") == 4)
+        write({"data/first": "5"})
+        eventually(lambda: node.result("a") == 5)
+        write({"data/second": "1"})
+        eventually(lambda: node.result("a") == 6)
