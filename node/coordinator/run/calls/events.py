@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.coordinator.run.calls.abandoned_calls import compensate_abandoned
 from node.coordinator.run.encoded_values import NIL, truncate_error, with_error_fields
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import make_ready
@@ -40,6 +41,8 @@ def call_ended(
     del x.scopes[scope.body, scope.path]
     history.running -= 1
     attempt, call = x.attempts.get(program.function_segment), history.calls[number]
+    if call.cancelled_after != NEVER or (error is not None and x.failed is None):
+        compensate_abandoned(t, x, history, number)
     if error is None:
         add_event(t, x, history, EventKind.RESULT, number, result)
     elif call.cancelled_after != NEVER:

@@ -16,7 +16,7 @@ def begin_function(t: Transition, x: Execution, program: Program) -> None:
     if x.calls is None:
         x.calls = CallHistory(x.id, t.now)
         return
-    before, x.calls = x.calls, rewound(x.calls, program, _retry_point(x.calls))
+    before, x.calls = x.calls, rewound(x.calls, program, retry_point(x.calls))
     t.count_bytes(x, sum(map(len, x.calls.values())) - sum(map(len, before.values())))
 
 
@@ -70,7 +70,7 @@ def _gave_signal_back(call: Call, program: Program) -> bool:
     )
 
 
-def _retry_point(history: CallHistory) -> int:
+def retry_point(history: CallHistory) -> int:
     """Return the number of events before the one that ended the function."""
     points = [at for at, event in enumerate(history.events) if event.kind == EventKind.CANCELLATION]
     if history.failed_at is not None:
@@ -80,13 +80,13 @@ def _retry_point(history: CallHistory) -> int:
 
 def reopened_by_retry(history: CallHistory, program: Program) -> list[int]:
     """Return the numbers of the calls that a retry would start again."""
-    before = rewound(history, program, _retry_point(history))
+    before = rewound(history, program, retry_point(history))
     return [number for number in before.to_reopen if before.calls[number].cancelled_after == NEVER]
 
 
 def why_not_rewound(history: CallHistory, program: Program) -> str:
     """Return why a retry could repeat a write or lose a signal, or "" if it could not."""
-    point = _retry_point(history)
+    point = retry_point(history)
     for call in history.calls:
         segment = program.call_segments.get(call.step)
         if call.after > point and call.has_started and (segment is None or program.has_effects[segment]):

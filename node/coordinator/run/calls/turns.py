@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.coordinator.run.calls.abandoned_calls import compensate_abandoned
 from node.coordinator.run.calls.events import (
     add_event,
     calls_max,
@@ -35,6 +36,7 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Compensation
+from node.feature_levels import LEVEL_0_24
 from node.language.messages import Spawn, Turn
 from node.values.references import full_size
 
@@ -101,15 +103,18 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         history.size += size
         _record_calls(t, x, history, spawn, turn)
     attempt.stage = Stage.ACTIVE  # A call that ends within this turn must not start the next one yet.
+    history.outcome = turn.outcome
     if turn.cancelled or history.signals:
         _cancel_calls(t, x, program, history, turn)
-    history.received, history.outcome = turn.received, turn.outcome
+    history.received = turn.received
     if turn.outcome == "failed":
         history.failed_at = min(max(turn.failed_at, NEVER), turn.received)
     numbers, history.to_reopen = [*history.to_reopen, *range(first, len(history.calls))], []
     for number in numbers:
         _start_call(t, x, program, history, number)
     attempt.stage = Stage.LOOP
+    if t.state.level >= LEVEL_0_24:
+        t.advance_cleanup(x, program)
     continue_function(t, x, program, history, attempt)
 
 
@@ -137,7 +142,9 @@ def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHi
             t.count_bytes(x, -len(signal[1]))
             signals.append(signal)
         scope = x.scopes.get((program.call_body, (number,))) if x.scopes else None
-        if scope is not None and scope.failed is None:
+        if scope is None:  # Its result may have arrived, but the function has not received it.
+            compensate_abandoned(t, x, history, number)
+        elif scope.failed is None:
             signals += take_unread_signals(scope.attempts.values())
             scopes.append(scope)
     for scope in scopes:

@@ -17,14 +17,15 @@ from node.coordinator.run.lifecycle.timeouts import start_timeout, suspend_timeo
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.active_time import update_stopwatch
-from node.coordinator.state.executions.execution import Execution, Gate, PendingStart
+from node.coordinator.state.executions.execution import Execution, Gate, PendingStart, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.key_index import BusinessKey, business_key_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.executions.scopes import decided_status, scopes_of
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
+from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import StepError
 from node.values.references import array_of, fields_of, object_of
@@ -43,6 +44,56 @@ def why_key_in_use(state: State, key: BusinessKey) -> str:
     """Return why an execution cannot take this key now, or "" if it can."""
     claimants = state.business_keys.claimants(key) if key[2] else ()
     return f"execution {claimants[0].id} holds the business key" if claimants else ""
+
+
+def child_waits_for_key(state: State, parent: Execution, key: BusinessKey) -> bool:
+    """Return whether a new child waits for its key, because a child that is no longer needed is cleaning up.
+
+    The children of such a cleanup never wait, because the cleanup may itself hold the key.
+    """
+    if state.level < LEVEL_0_24 or not key[2] or _is_unwanted(state, parent):
+        return False
+    claimants = state.business_keys.claimants(key)
+    return all(_is_unwanted(state, each) for each in claimants) if claimants else _will_reopen_child(parent)
+
+
+def _is_unwanted(state: State, x: Execution) -> bool:
+    """Return whether the execution, or an ancestor, is being stopped or compensated by its parent."""
+    while x.parent is not None and x.parent.on_cancel == "cancel":
+        parent = state.executions.get(x.parent.id)
+        if x.stopped_by_parent or parent is None:
+            return x.stopped_by_parent
+        if parent.saga is not None and parent.saga.awaits(x.id):
+            return True
+        x = parent
+    return False
+
+
+def _will_reopen_child(x: Execution) -> bool:
+    """Return whether a completed child, which has freed its key, is due to compensate its writes."""
+    saga = x.saga
+    if saga is None:
+        return False
+    running = [] if saga.running is None or saga.running_key in saga.stopping else [saga.running]
+    return any(entry.child for entry in [*running, *saga.due.values()])
+
+
+def queue_child(t: Transition, child: Execution) -> None:
+    """Make a child that has just been accepted wait for its key. Its recording has not started."""
+    child.pending_start = PendingStart("queue")
+    suspend_timeout(t, child)
+    child.deadline_left = 0.0
+    _wait(t, child, Gate.KEY)
+    t.recorder.begin_recording(child)
+
+
+def offer_keys_to_children(t: Transition, x: Execution) -> None:
+    """Let the children that wait for their keys try again, after another child has finished its cleanup."""
+    for scope in scopes_of(x) if t.state.level >= LEVEL_0_24 else ():
+        for attempt in scope.attempts.values():
+            child = t.state.executions.awake.get(attempt.name or "") if attempt.stage == Stage.CHILD else None
+            if child is not None and child.gate == Gate.KEY:
+                t.freed_keys += (business_key_of(child),)
 
 
 def execution_to_join(
@@ -181,6 +232,9 @@ def hand_over_keys(t: Transition) -> None:
     for key in freed:
         claimants = t.state.business_keys.claimants(key)
         if claimants and (x := claimants[0]).gate == Gate.KEY:
+            parent = t.state.executions.get(x.parent.id) if x.parent is not None else None
+            if parent is not None and _will_reopen_child(parent):
+                continue
             t.touch(x)
             _take_key(t, x, t.state.definitions[x.plan].program)
 

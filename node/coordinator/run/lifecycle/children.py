@@ -11,7 +11,13 @@ from node.coordinator.run.encoded_values import NIL, STARTED, truncate_error
 from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
 from node.coordinator.run.lifecycle.attempts import park_with_timeout, unpark
-from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE, why_key_in_use, with_batch
+from node.coordinator.run.lifecycle.business_keys import (
+    KEY_IN_USE,
+    child_waits_for_key,
+    queue_child,
+    why_key_in_use,
+    with_batch,
+)
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.resolution import report_late
 from node.coordinator.run.lifecycle.version_routing import record_routing, routing_key_of
@@ -134,7 +140,8 @@ def _accept_child(
     drawn_by = (routing_key,) if routing_key else ()
     draw = _draw(x, drawn_by, context, given)
     chosen = resolve(workflow, workflow_id, pin, draw)
-    link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
+    program = state.definitions[x.plan].program
+    link = child_link(x, program, attempt.segment, scope.path)
     # The chosen version counts too, because the earlier child may have migrated to it.
     if link is not None and (
         link.has_effects
@@ -196,7 +203,9 @@ def _accept_child(
             f"the inputs of workflow {workflow_id} give no valid value for its policy.key",
             False,
         )
-    if in_use := why_key_in_use(state, (x.tenant, workflow_id, business_key)):
+    key, may_wait = (x.tenant, workflow_id, business_key), scope.body not in program.handler_of
+    waits = may_wait and on_cancel == "cancel" and child_waits_for_key(state, x, key)
+    if not waits and (in_use := why_key_in_use(state, key)):
         return KEY_IN_USE, f"workflow {workflow_id} was not started, because {in_use}", True
     if definition.plan.window is not None and definition.plan.window.size:
         context = with_batch(context)  # The starts of children are not combined.
@@ -217,10 +226,13 @@ def _accept_child(
         depth=x.depth + 1,
         keys=keys,
         trace=with_parent_span(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
+        is_recorded_later=waits,
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
     child.skips_failure_handler = x.skips_failure_handler
     child.ancestors, child.business_key = ancestors, business_key
+    if waits:
+        queue_child(t, child)
     state.business_keys.add(child)
     record_routing(t, child, chosen.label, draw)
     if row is not None:

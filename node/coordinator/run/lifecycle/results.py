@@ -64,7 +64,8 @@ def apply_result(
         not problem
         and attempt.segment == program.function_segment
         and result.outputs
-        and x.scopes
+        and x.calls is not None
+        and x.calls.running
         and not x.failed
     ):
         problem = "the runner reported the result of a function whose calls are still running"

@@ -80,8 +80,6 @@ def _compensate(x: Execution, saga: Saga, program: Program, scope: Scope, part: 
         else:  # This avoids a scan for each iteration of a loop that contains a race.
             keys.append(place_key(program.first_steps[segment], scope.path))
     make_due(saga, keys)
-    for key in saga.stopping.keys() & keys:
-        saga.stopping[key].is_due = True
 
 
 def take_unread_signals(attempts: Iterable[Attempt]) -> list[tuple[str, bytes]]:

@@ -6,7 +6,7 @@ compensations, and waits until the child has run them. That child then ends as `
 
 from __future__ import annotations
 
-from node.coordinator.run.lifecycle.business_keys import why_key_in_use
+from node.coordinator.run.lifecycle.business_keys import offer_keys_to_children, why_key_in_use
 from node.coordinator.run.lifecycle.children import (
     compensation_problem,
     has_compensations,
@@ -92,6 +92,8 @@ def child_settled(t: Transition, x: Execution, program: Program, event: ChildSet
     if x.retry_state is not None and (link := x.retry_state.children.get(key)) is not None:
         link.has_ended, link.may_be_in_doubt = True, event.is_in_doubt
     error = child_error(entry, event.problem) if event.problem else None
+    if not saga.outcome:
+        offer_keys_to_children(t, x)
     if key not in saga.stopping:
         compensation_ended(t, x, program, saga, error)
         return

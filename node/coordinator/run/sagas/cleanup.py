@@ -6,6 +6,7 @@ instead, and handlers are unaffected by that.
 
 from __future__ import annotations
 
+from node.coordinator.run.calls.abandoned_calls import may_be_failing, retry_needs_undone_call
 from node.coordinator.run.encoded_values import error_for_journal, truncate_error
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import open_segment
@@ -36,6 +37,7 @@ from node.coordinator.state.executions.saga import (
     Saga,
 )
 from node.coordinator.state.executions.scopes import partial_body_bytes, scopes_of
+from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import StepError
 
@@ -90,6 +92,8 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
         return
     if saga.outcome and (x.attempts or x.scopes):
         return
+    if not saga.outcome and x.calls is not None and may_be_failing(x.calls):
+        return
     if any(attempt.is_cancelled for scope in scopes_of(x) for attempt in scope.attempts.values()):
         return
     if saga.stopping:
@@ -111,6 +115,8 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
     elif saga.outcome == RESTARTED:
         t.restart(x, program)
     elif saga.outcome and not _start_finally(t, x, program, saga):
+        if x.calls is not None and saga.outcome != "completed" and not saga.is_compensated:
+            saga.is_compensated = t.state.level >= LEVEL_0_24 and retry_needs_undone_call(x, x.calls, program)
         finish(t, x, saga.outcome)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from itertools import chain
 
 from node.coordinator.run.encoded_values import with_item
@@ -107,8 +107,11 @@ def take_compensation(t: Transition, x: Execution, key: str) -> Compensation | N
     return entry
 
 
-def make_due(saga: Saga, keys: Iterable[str]) -> None:
-    """Let these pending compensations run as soon as possible."""
+def make_due(saga: Saga, keys: Collection[str]) -> None:
+    """Let these compensations run as soon as possible, including those of children that are still stopping."""
+    for key in keys:
+        if key in saga.stopping:
+            saga.stopping[key].is_due = True
     moved = [(key, saga.pending.pop(key)) for key in keys if key in saga.pending]
     for _, entry in moved:
         entry.is_due = True

@@ -82,8 +82,14 @@ class KeyIndex:
                 self.check_key(key)
 
     def check_key(self, key: BusinessKey) -> None:
-        """Raise `AssertionError` unless a key that is in use has one holder, or only an open window."""
-        gates = [x.gate for x in self.users(key)]
+        """Raise `AssertionError` unless a key that is in use has one holder, or only an open window.
+
+        It has no holder either while a child waits for the compensations of a completed sibling.
+        """
+        users = self.users(key)
+        gates = [x.gate for x in users]
         holders = sum(gate not in _NOT_HOLDING for gate in gates)
-        assert holders == (gates != [Gate.WINDOW]), f"{key} has {holders} holders"
+        has_waiting_child = any(x.gate == Gate.KEY and x.parent is not None for x in users)
+        is_valid = holders == (gates != [Gate.WINDOW]) or (has_waiting_child and not holders)
+        assert is_valid, f"{key} has {holders} holders"
         assert gates.count(Gate.WINDOW) <= 1

@@ -30,6 +30,9 @@ def explain_pending_start(state: State, x: Execution, program: Program, now: flo
         if claimants:
             text += f"; execution {claimants[0].id} still holds its business key"
         advice = ""
+    elif claimants[0] is x and x.parent is not None:
+        text = "waiting for its business key: an earlier child of its parent is compensating its writes"
+        advice = f"wait for that; `thaiyyal-node why {x.parent.id}` shows the progress"
     else:
         holder, ahead = claimants[0], [each.id for each in claimants].index(x.id) - 1
         stall = stall_of(state, holder)

@@ -138,6 +138,12 @@ class FunctionFork:
         history = self.history
         for place, value in given.items():
             self._give(place, value)
+        was_compensated = compensated_steps(self._timeline.record, self._timeline.definition.program)
+        for at, event in self._results():
+            call = history.calls[event.call]
+            if call.cancelled_after != NEVER and was_compensated(call.step, (event.call,)):
+                # The function never received this result, and must not receive it in the fork.
+                history.events[at] = CallEvent(int(EventKind.STOPPED), event.call, event.at)
         writes = [
             (at, event.call) for at, event in self._results() if self._writes(history.calls[event.call])
         ]

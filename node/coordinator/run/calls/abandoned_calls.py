@@ -1,0 +1,47 @@
+"""Compensates the calls whose results a function never receives, like the losers of a race. From feature level 21.
+
+A call is *abandoned* if the function has cancelled it, or if it has failed. Its write may take effect all the same.
+"""
+
+from __future__ import annotations
+
+from node.coordinator.run.calls.rewind import retry_point, rewound
+from node.coordinator.run.sagas.compensations import make_due
+from node.coordinator.run.sagas.inheritance import compensated_steps
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.call_history import NEVER, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import place_key
+from node.feature_levels import LEVEL_0_24
+
+
+def compensate_abandoned(t: Transition, x: Execution, history: CallHistory, number: int) -> None:
+    """Make the compensation of an abandoned call due, if it has one. The call's step must have stopped."""
+    if x.saga is not None and t.state.level >= LEVEL_0_24:
+        make_due(x.saga, [place_key(history.calls[number].step, (number,))])
+
+
+def may_be_failing(history: CallHistory) -> bool:
+    """Return whether the function may be about to fail or be cancelled.
+
+    The compensations of abandoned calls then wait, so that they run in order with all others.
+    """
+    if history.outcome:
+        return history.outcome != "completed"
+    unreceived = history.events[max(history.received, 0) :]
+    return history.cancellation is not None or any(each.kind == EventKind.FAILURE for each in unreceived)
+
+
+def retry_needs_undone_call(x: Execution, history: CallHistory, program: Program) -> bool:
+    """Return whether a retry would make the function wait again for an abandoned call that has been compensated."""
+    if x.saga is None or x.saga.compensation_status == "none":
+        return False
+    was_compensated = compensated_steps(x, program)
+    wanted = _abandoned(history) - _abandoned(rewound(history, program, retry_point(history)))
+    return any(was_compensated(history.calls[number].step, (number,)) for number in wanted)
+
+
+def _abandoned(history: CallHistory) -> set[int]:
+    failed = {event.call for event in history.events if event.kind == EventKind.FAILURE}
+    return failed | {number for number, call in enumerate(history.calls) if call.cancelled_after != NEVER}
