@@ -16,7 +16,6 @@ from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
-from thaiyyal.workflows.failures import RestartRequested
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.stored_values import dump_arguments, load_value, refuse_masked, stored_copy
 
@@ -149,7 +148,9 @@ class WorkflowContext:
     def signal(self, name: str, type: type[_R]) -> _Call[_R]: ...
     def signal(self, name: str, type: Any = None) -> _Call[Any]:
         """Wait for the next signal with this name, and return its payload, converted to `type` if that is given."""
-        return self._signal(self._prepare("signal", "wait_signal", {"name": name}), type)
+        wait = self._signal(self._prepare("signal", "wait_signal", {"name": name}), type)
+        self._run.activity.signal_requested(wait, sys._getframe(1))
+        return wait
 
     def approval(self, **fields: Any) -> _Call[Decision]:
         """Wait for a person's decision. The fields are those of an `approval` step, such as `title` and `approvers`."""
@@ -188,7 +189,7 @@ class WorkflowContext:
         inspect.signature(function).bind_partial(self, **inputs)  # Rejects unknown names.
         dumped = self._dump(function, inputs, "restart")
         exact = None if dumped is None else {"inputs": stored | dumped}
-        raise RestartRequested(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))
+        self._run.restart(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))
 
     def now(self) -> datetime:
         """Return the time of the latest event, such as the end of a call, in UTC."""

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import sys
 from collections import deque
-from collections.abc import Callable, Container, Coroutine
+from collections.abc import AsyncGenerator, Callable, Container, Coroutine, Generator
 from contextvars import Context
-from typing import Any, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
+from weakref import WeakKeyDictionary
 
 from thaiyyal.workflows.errors import NondeterminismError
+
+if TYPE_CHECKING:
+    from thaiyyal.workflows.call_sites import CallSite
+    from thaiyyal.workflows.task_activity import TaskActivity
+    from thaiyyal.workflows.task_supervisor import TaskSupervisor
 
 
 class LoopOwner(Protocol):
@@ -19,10 +26,29 @@ class LoopOwner(Protocol):
 
     def cancel_timer(self, timer: asyncio.TimerHandle) -> None: ...
 
+    @property
+    def activity(self) -> TaskActivity: ...
+
+    @property
+    def supervisor(self) -> TaskSupervisor: ...
+
     def report_unhandled(self, context: dict[str, Any]) -> None: ...
 
 
-class _OrderedFuture(asyncio.Future[Any]):
+class _ReportingFuture(asyncio.Future[Any]):
+    """A future whose exception is reported to the owner of its loop."""
+
+    def set_exception(self, exception: Any, /) -> None:
+        super().set_exception(exception)
+        if isinstance(loop := self.get_loop(), WorkflowLoop):
+            loop.owner.supervisor.future_failed(self)
+
+
+class GatheringFuture(asyncio.tasks._GatheringFuture, _ReportingFuture):  # type: ignore[name-defined,misc]
+    """Replaces the future that `asyncio.gather` returns, which the loop does not create."""
+
+
+class _OrderedFuture(_ReportingFuture):
     """A future that is hashed by its creation order, so that the sets which `asyncio.wait` returns replay."""
 
     def __init__(self, loop: WorkflowLoop) -> None:
@@ -33,17 +59,58 @@ class _OrderedFuture(asyncio.Future[Any]):
         return self._order
 
 
-class _OrderedTask(asyncio.Task[Any]):
-    """A task that is hashed like `_OrderedFuture`."""
+class WorkflowTask(asyncio.Task[Any]):
+    """A task that is hashed like `_OrderedFuture`. task_activity.py maintains its attributes."""
+
+    location = ""  # the source line that started it
+    is_discarded = False  # That line stores it nowhere.
+    is_listener = False  # It calls `ctx.signal` in a loop.
+    is_seen = False  # Code has looked at it after it had ended.
+    closes_generator = False
+    signal = ""  # the step of the signal that it is handling
+    call: tuple[CallSite, str] | None = None  # the site and the source line of the call that it waits for
 
     def __init__(
         self, coroutine: Coroutine[Any, Any, Any], loop: WorkflowLoop, name: str | None, context: Any
     ) -> None:
-        self._order = next(loop.numbers)
+        self._order, self._owner = next(loop.numbers), loop.owner
         super().__init__(coroutine, loop=loop, name=name or f"Task-{self._order}", context=context)
 
     def __hash__(self) -> int:
         return self._order
+
+    def has_waiter(self) -> bool:
+        """Return whether anything but the loop will be notified when the task ends."""
+        return len(self._callbacks) > 1
+
+    def cancel(self, msg: Any = None) -> bool:
+        if super().done():
+            return False  # asyncio would also mark the task's exception as retrieved.
+        self._owner.activity.task_cancelling(self)
+        return super().cancel(msg)
+
+    def done(self) -> bool:
+        self.is_seen = super().done()
+        return self.is_seen
+
+    def result(self) -> Any:
+        self.done()
+        return super().result()
+
+    def add_done_callback(self, callback: Any, /, **options: Any) -> None:
+        self.done()
+        super().add_done_callback(callback, **options)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        self.done()
+        return super().__await__()
+
+
+def _refuse_eager_tasks() -> NoReturn:
+    raise NondeterminismError(
+        "a workflow function cannot use a task factory or eager tasks, because its tasks must start in the same order "
+        "on every version of Python; use asyncio.create_task() without them"
+    )
 
 
 def _refused(what: str) -> Any:
@@ -59,14 +126,16 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
     """Runs callbacks in order until none is ready. `own_files` are the files of the user's code."""
 
     def __init__(self, owner: LoopOwner, own_files: Container[str]) -> None:
-        self._owner = owner
+        self.owner = owner
         self.own_files = own_files
         self.now = 0.0
         self.is_stopped = False
         self.numbers = itertools.count(1)
-        self.tasks: dict[asyncio.Task[Any], None] = {}
+        self.tasks: dict[WorkflowTask, None] = {}
         """The unfinished tasks, oldest first. The garbage collector must not decide when one ends."""
         self.ready: deque[asyncio.Handle] = deque()
+        self.generators: WeakKeyDictionary[AsyncGenerator[Any, Any], None] = WeakKeyDictionary()
+        """The asynchronous generators that have started, oldest first."""
 
     def run_until_idle(self) -> None:
         """Run the ready callbacks, and those that they schedule. This must be the thread's running loop."""
@@ -76,8 +145,9 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
             try:
                 if not handle.cancelled():
                     handle._run()
-            except SystemExit:
-                pass  # The task has stored this exception, and passes it on to the code that awaits it.
+            except SystemExit as error:  # A task has stored it, and passes it on to the code that awaits it.
+                if not isinstance(getattr(handle._callback, "__self__", None), asyncio.Task):  # type: ignore[attr-defined]
+                    self.call_exception_handler({"handle": handle, "exception": error})
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
@@ -98,11 +168,11 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         if when <= self.now:
             self.ready.append(timer)
         else:
-            self._owner.start_timer(timer)
+            self.owner.start_timer(timer)
         return timer
 
     def _timer_handle_cancelled(self, timer: asyncio.TimerHandle) -> None:
-        self._owner.cancel_timer(timer)
+        self.owner.cancel_timer(timer)
 
     def time(self) -> float:
         return self.now
@@ -111,15 +181,53 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         return _OrderedFuture(self)
 
     def create_task(
-        self, coro: Any, *, name: str | None = None, context: Any = None, **_: Any
-    ) -> asyncio.Task[Any]:
-        task = _OrderedTask(coro, self, name, context)
+        self, coro: Any, *, name: str | None = None, context: Any = None, **options: Any
+    ) -> WorkflowTask:
+        if options.get("eager_start"):
+            _refuse_eager_tasks()
+        task = WorkflowTask(coro, self, name, context)
         self.tasks[task] = None
-        task.add_done_callback(self.tasks.pop)
+        task.add_done_callback(self._task_ended)
+        self.owner.activity.task_created(task, sys._getframe(1))
         return task
 
+    def _task_ended(self, task: WorkflowTask) -> None:
+        self.tasks.pop(task, None)
+        if task._exception is not None:
+            self.owner.supervisor.future_failed(task)
+
+    def set_task_factory(self, factory: Any) -> None:
+        if factory is not None:
+            _refuse_eager_tasks()
+
+    def get_task_factory(self) -> None:
+        return None
+
+    def close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
+        """Run the `finally` blocks of an unfinished generator in a task, unless the loop is not running."""
+        if asyncio._get_running_loop() is self:
+            task = self.create_task(generator.aclose())
+            task.closes_generator, task.is_discarded = True, False
+
+    async def end_tasks(self, *, closes_generators: bool) -> None:
+        """Cancel and await all other tasks, and then close the unfinished generators, as `asyncio.run` does."""
+        current = asyncio.current_task(self)
+        while not self.is_stopped:
+            if others := [each for each in self.tasks if each is not current and not each.done()]:
+                for task in others:
+                    if not (closes_generators and task.closes_generator):
+                        task.cancel()
+                await asyncio.wait(others)
+            elif closes_generators and self.generators:
+                generators = list(self.generators)
+                self.generators.clear()
+                for generator in generators:
+                    self.close_generator(generator)
+            else:
+                return
+
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        self._owner.report_unhandled(context)
+        self.owner.report_unhandled(context)
 
     def get_debug(self) -> bool:
         return False

@@ -21,7 +21,7 @@ class RestartRequested(BaseException):
         self.call = site, arguments, location
 
 
-def failure_of(error: BaseException, sites: CallSites) -> tuple[StepFailed, str]:
+def failure_of(error: BaseException, sites: CallSites, *, is_of_task: bool = False) -> tuple[StepFailed, str]:
     """Return the failure with its source line, and a traceback unless the exception is a `StepFailed`."""
     error, trace = first_member(error) or error, ""
     frames = [each for each in traceback.extract_tb(error.__traceback__) if each.filename in sites.own]
@@ -37,12 +37,14 @@ def failure_of(error: BaseException, sites: CallSites) -> tuple[StepFailed, str]
         text = f"{type(error).__name__}: {error}".removesuffix(": ")
         lines = "".join(traceback.format_list(frames[-_FRAMES_MAX:]))
         trace = f"Traceback (most recent call last):\n{lines}{text}"
+    if is_of_task:
+        text += " (in a task or callback that nothing awaited)"
     return StepFailed(f"{location}: {text}", code=code, retryable=False), trace
 
 
 def failed_events(error: BaseException) -> list[int]:
     """Return the positions in the history of the failed calls that have led to an exception."""
-    return [each.event for each in _causes(error) if isinstance(each, CallFailed)]
+    return [each.event for each in causes(error) if isinstance(each, CallFailed)]
 
 
 def first_member(error: BaseException | None) -> BaseException | None:
@@ -52,7 +54,7 @@ def first_member(error: BaseException | None) -> BaseException | None:
     return min(map(first_member, error.exceptions), key=lambda each: isinstance(each, RestartRequested))
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
+def causes(error: BaseException | None) -> Iterator[BaseException]:
     """Yield an exception, the members of its groups, and the exceptions that it was raised from."""
     pending, seen = [error], set()
     for each in pending:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from dataclasses import dataclass
 from types import FrameType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
@@ -27,6 +27,8 @@ from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.stored_values import load_inputs, stored_result
+from thaiyyal.workflows.task_activity import SIGNAL_TYPE, TaskActivity
+from thaiyyal.workflows.task_supervisor import TaskSupervisor
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
 _TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
@@ -48,6 +50,7 @@ class _OpenCall:
     step: str
     location: str
     waiter: asyncio.Future[Any] | asyncio.TimerHandle | None
+    is_signal: bool = False
 
 
 class FunctionRun:
@@ -95,6 +98,11 @@ class FunctionRun:
         self.main: asyncio.Task[None] | None = None
         self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
         self._log: Log | None = None
+        self.activity: Final = TaskActivity(self.sites, self.loop, returns_signals=self.version > 1)
+        self.supervisor: Final = TaskSupervisor(
+            self.sites, lambda text: self.report_log("stderr", text, {}), ends_function=self.version > 1
+        )
+        self.new_cut_offs: list[list[Any]] = []
 
     # ---- turns
 
@@ -114,6 +122,7 @@ class FunctionRun:
                 guards.progress()
                 self.received += 1
                 self.loop.now = max(self.loop.now, at - self.started_at)
+                self.activity.next_event()
                 self._receive(kind, number, value)
                 self._run_until_idle()
         self._log = None
@@ -149,10 +158,21 @@ class FunctionRun:
     def _run_until_idle(self) -> None:
         with contextlib.suppress(_Abandoned):
             self.loop.run_until_idle()
+            if (
+                self.main is not None
+                and not self._has_returned
+                and not self._is_abandoned
+                and self.supervisor.should_interrupt(is_stuck=not self.open, is_cancelled=self._is_cancelled)
+            ):
+                self.activity.is_ending = True
+                self.main.cancel()
+                self.loop.run_until_idle()
         if not self.outcome and not self._mismatch and not self.open:
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
             )
+            if restart := self.supervisor.restart:
+                text += f"; after ctx.restart() at {restart.call[2]}, signals go to the next execution"
             self._abandon(self._waiting_location(), text, "deadlock")
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
@@ -166,6 +186,7 @@ class FunctionRun:
     def _receive(self, kind: int, number: int, value: Any) -> None:
         if kind == CANCELLATION:
             if not self._has_returned and self.main is not None:
+                self.supervisor.log_unretrieved()
                 self._is_cancelled = self.main.cancel()
             return
         call = self.open.pop(number, None)
@@ -230,10 +251,13 @@ class FunctionRun:
         if self._is_abandoned:
             self._refuse()
             return await future
+        is_signal = site.type == SIGNAL_TYPE
+        if is_signal and self.supervisor.restart:  # The next execution gets the signal.
+            return await self.activity.wait_for_call(future, site, location, -1)
         number = self.issue(site, arguments, location)
-        self.open[number] = _OpenCall(site.id, location, future)
+        self.open[number] = _OpenCall(site.id, location, future, is_signal)
         try:
-            return await future
+            return await self.activity.wait_for_call(future, site, location, number)
         except asyncio.CancelledError:
             self.cancel(number)
             raise
@@ -307,6 +331,16 @@ class FunctionRun:
 
     # ---- the function and its end
 
+    def restart(self, site: CallSite, arguments: dict[str, Any], location: str) -> NoReturn:
+        """Unwind the current task. The function receives no further signal, and restarts when it has ended."""
+        restart, self.activity.is_ending = RestartRequested(site, arguments, location), True
+        if self.version > 1:
+            self.supervisor.restart = self.supervisor.restart or restart
+            self.supervisor.is_main_restarting |= asyncio.current_task() is self.main
+            for number in [number for number, call in self.open.items() if call.is_signal]:
+                self.cancel(number)
+        raise restart
+
     async def _run(self, ctx: Any) -> None:
         """Run the function. Its remaining tasks are then cancelled and awaited, as in `asyncio.run`."""
         error: BaseException | None = None
@@ -320,13 +354,15 @@ class FunctionRun:
         except BaseException as raised:
             error = raised
         self._has_returned, ended_at = True, self.received - 1
-        while not self._is_abandoned and (
-            others := [each for each in self.loop.tasks if each is not self.main and not each.done()]
-        ):
-            for task in others:
-                task.cancel()
-            await asyncio.gather(*others, return_exceptions=True)
+        self.activity.is_ending = True
+        if not self._is_abandoned:
+            await self.loop.end_tasks(closes_generators=self.version > 1)
+        error = self.supervisor.final_error(error)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
+        self.new_cut_offs = self.activity.cut_offs() if self.received > self._recorded_events else []
+        for number in reversed(self.activity.held_signals()) if error is None or restart else ():
+            if number >= len(self._recorded) or not self._recorded[number][3]:
+                self.new_cancellations.insert(0, [number, self.received])  # Its signal is the oldest.
         if restart is not None and not self._is_cancelled and not self._is_abandoned:
             try:  # If the call succeeds, the execution ends without another turn.
                 await self.call(*restart.call)
@@ -340,7 +376,7 @@ class FunctionRun:
             self.outcome = "cancelled"
         else:
             self.outcome, self.failed_at = "failed", min([ended_at, *failed_events(error)])
-            self.failure, trace = failure_of(error, self.sites)
+            self.failure, trace = failure_of(error, self.sites, is_of_task=error is self.supervisor.raised)
             if trace:
                 self.report_log("stderr", trace, {})
 
@@ -404,6 +440,8 @@ class FunctionRun:
             self._log(stream, text, fields)
 
     def report_unhandled(self, context: dict[str, Any]) -> None:
-        """Log an exception that no task has handled."""
-        if not self._is_abandoned:
+        """Handle the exception of a callback. Any other report may come from the garbage collector, so only log it."""
+        if not self._is_abandoned and "handle" in context:
+            self.supervisor.callback_failed(context["exception"])
+        elif not self._is_abandoned:
             self.report_log("stderr", f"{context['message']}: {context.get('exception')!r}", {})

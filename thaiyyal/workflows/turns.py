@@ -23,6 +23,9 @@ commands, and none of its calls is running, the response is `{"result": …}` or
 - `session`, and `received`.
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
 - `cancelled`: `[call, events received before]` for each newly cancelled call.
+- `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.
+- `cut_offs`: `[location, step, signal, number of tasks]` for the unfinished tasks, once the function has ended or
+  restarts. `step` and `signal` are the step IDs of its call and of the signal that it was handling, or "".
 - `outcome`, if the function has ended: `completed`, `cancelled`, or `failed` with the event `failed_at`.
 """
 
@@ -79,7 +82,7 @@ class TurnHandler:
         knows_outcome = bool(run.outcome or request.get("has_ended"))
         try:
             run.advance(request["events"], log, WorkflowContext)
-            has_commands = run.new_calls or run.new_cancellations or run.open
+            has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
             if run.outcome == "completed" and not has_commands:
                 return {"result": run.result}
             if run.failure is not None and knows_outcome and not has_commands:
@@ -97,8 +100,11 @@ class TurnHandler:
             "first_call": run.calls - len(run.new_calls),
             "calls": run.new_calls,
             "cancelled": run.new_cancellations,
+            "held_signals": run.activity.held_signals(),
+            "cut_offs": run.new_cut_offs,
         }
         run.new_calls, run.new_cancellations = [], []
+        run.new_cut_offs = []
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()
         return response | {"outcome": run.outcome, "failed_at": run.failed_at} if run.outcome else response

@@ -1,0 +1,135 @@
+"""Follows what the tasks of a workflow function are doing, to report the work that the function's end cuts off."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Coroutine
+from types import FrameType
+from typing import Any, Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from thaiyyal.workflows.call_sites import CallSite, CallSites
+from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
+from thaiyyal.workflows.task_lines import task_lines
+
+SIGNAL_TYPE: Final = "wait_signal"
+cut_offs_max: Final = 20
+"""The number of different source lines at which unfinished tasks are reported when a function ends."""
+_WAITS_FOR_OTHERS: Final = ("wait", "_wait", "wait_for", "TaskGroup.__aexit__", "Queue.get", "Queue.join")
+
+
+class _CutOff(NamedTuple):
+    location: str
+    step: str  # of the call that the task waited for, or ""
+    signal: str  # the step of the signal that it was handling, or ""
+
+
+class TaskActivity:
+    """Tracks the call and the signal that each task is busy with."""
+
+    def __init__(self, sites: CallSites, loop: WorkflowLoop, *, returns_signals: bool) -> None:
+        self._sites, self._loop, self._lines = sites, loop, task_lines(sites)
+        self._returns_signals = returns_signals
+        self.is_ending = False
+        """Whether the function has ended, or is unwinding for a restart or for the exception of a task."""
+        self._readers: WeakKeyDictionary[Any, WorkflowTask] = WeakKeyDictionary()  # by `ctx.signal` coroutine
+        self._held: dict[int, WorkflowTask] = {}  # by call
+        self._cancelled: dict[WorkflowTask, _CutOff] = {}
+
+    def task_created(self, task: WorkflowTask, frame: FrameType | None) -> None:
+        """Record the line of the user's code that starts a task."""
+        while frame is not None and frame.f_code.co_filename not in self._sites.own:
+            frame = None if frame.f_code is WorkflowLoop.run_until_idle.__code__ else frame.f_back
+        if frame is not None:
+            task.location = self._location(frame)
+            task.is_discarded = (frame.f_code.co_filename, frame.f_lineno) in self._lines.discarding
+
+    def signal_requested(self, wait: Coroutine[Any, Any, Any], frame: FrameType | None) -> None:
+        """Record a call of `ctx.signal`. Its coroutine `wait` may run in a task of its own."""
+        task = asyncio.current_task(self._loop)
+        if not isinstance(task, WorkflowTask):
+            return
+        self._readers[wait], task.signal = task, ""
+        outermost = getattr(task.get_coro(), "cr_frame", None)
+        while frame is not None and not task.is_listener:
+            task.is_listener = (frame.f_code.co_filename, frame.f_lineno) in self._lines.in_loops
+            frame = None if frame is outermost else frame.f_back
+
+    async def wait_for_call(
+        self, future: asyncio.Future[Any], site: CallSite, location: str, number: int
+    ) -> Any:
+        """Return the result of a call, and meanwhile record that the current task waits for it."""
+        task = asyncio.current_task(self._loop)
+        if not isinstance(task, WorkflowTask):
+            return await future
+        task.call = site, location
+        try:
+            result = await future
+        finally:
+            task.call = None
+        if site.type == SIGNAL_TYPE:
+            reader = self._readers.get(task.get_coro(), task)
+            if reader is task or task.has_waiter():
+                reader.signal = site.id
+            elif self._returns_signals:
+                self._held[number] = task
+        return result
+
+    def held_signals(self) -> list[int]:
+        """Return the calls whose signal is the result of a task that no code has looked at."""
+        if self._held:
+            self._held = {
+                number: task for number, task in self._held.items() if not (task.is_seen or task._exception)
+            }
+        return sorted(self._held)
+
+    def next_event(self) -> None:
+        """Forget the tasks that the function has cancelled, since it goes on without them."""
+        if not self.is_ending:
+            self._cancelled.clear()
+
+    def task_cancelling(self, task: WorkflowTask) -> None:
+        """Record what a task is doing when it is cancelled."""
+        is_main = task is next(iter(self._loop.tasks), None)
+        signal = task.signal if task.is_listener or not is_main else ""
+        if not (signal or self.is_ending) or (task.cancelling() and task in self._cancelled):
+            return
+        self._cancelled.pop(task, None)
+        if (signal or not task.cancelling()) and (found := self._describe(task, signal, is_main=is_main)):
+            self._cancelled[task] = found
+
+    def cut_offs(self) -> list[list[Any]]:
+        """Return `[location, step, signal, number of tasks]` for the tasks that the function's end has cancelled."""
+        counts = Counter(each for task, each in self._cancelled.items() if task.cancelling())
+        signals_first = sorted(counts, key=lambda each: not each.signal)
+        return [[*each, counts[each]] for each in signals_first[:cut_offs_max]]
+
+    def _describe(self, task: WorkflowTask, signal: str, *, is_main: bool) -> _CutOff | None:
+        """Return None for a task that is idle, or that only waits for other tasks, which are reported themselves."""
+        if task.call is not None:
+            site, location = task.call
+            return None if site.type == SIGNAL_TYPE else _CutOff(location, site.id, signal)
+        awaited: Any = task.get_coro()
+        location, library_call = "", ""
+        while (frame := getattr(awaited, "cr_frame", None)) is not None:
+            if frame.f_code.co_filename in self._sites.own:
+                location, library_call = self._location(frame), ""
+            elif frame.f_globals.get("__package__") == "asyncio":
+                library_call = frame.f_code.co_qualname
+            awaited = awaited.cr_await
+        waiter = task._fut_waiter  # type: ignore[attr-defined]
+        is_idle = (
+            is_main
+            or task.get_coro() in self._readers
+            or library_call in _WAITS_FOR_OTHERS
+            or (library_call == "sleep" and not location)
+            or isinstance(waiter, asyncio.Task | asyncio.tasks._GatheringFuture)  # type: ignore[attr-defined]
+        )
+        if is_idle and not signal:
+            return None
+        step = self._sites.timer.id if library_call == "sleep" else ""
+        return _CutOff(location or task.location or self._sites.location, step, signal)
+
+    def _location(self, frame: FrameType) -> str:
+        return f"{self._sites.own.name_of(frame.f_code.co_filename)}:{frame.f_lineno}"
