@@ -101,7 +101,10 @@ class LocalPackages:
                 wheel = build_bundled_wheel(pin, scratch)
                 assert wheel is not None
                 name = integration.name
-                return cached_environment(wheel, f"{name}-{integration.version}", f"the {name} integration")
+                root = self._project.root if self._project else None
+                return cached_environment(
+                    wheel, f"{name}-{integration.version}", f"the {name} integration", root
+                )
             import zipfile
 
             from cli.project.steps_package import build_wheel, local_libraries

@@ -1,6 +1,8 @@
 """The `integrations` and `connections` commands. Start with commands/integrations.py.
 
 package_upload.py      the steps of `integrations add`
+uv_project.py          finds a project's uv settings, lock file and local libraries
+project_wheels.py      collects the wheels of a project's dependencies, with uv
 package_scaffold.py    `integrations create`
 connection_fields.py   reads connection fields from options, files and prompts
 

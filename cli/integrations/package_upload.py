@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,6 +19,7 @@ from thaiyyal import Client
 from thaiyyal.api.integrations.packages import Package
 
 if TYPE_CHECKING:
+    from cli.integrations.uv_project import UvProject
     from node.features.integrations.sources.package_index import PackageIndex
 
 
@@ -49,6 +51,8 @@ def add_package(
     """Add a package, given the arguments of `integrations add`. End the command if its wheels are unavailable."""
     import msgspec
 
+    from cli.integrations.project_wheels import ProjectCollector
+    from cli.integrations.uv_project import read_project
     from node.features.integrations.packages.machines import MachineKind
     from node.features.integrations.sources.package_wheels import VersionNotBundled, WheelCollector
 
@@ -58,12 +62,12 @@ def add_package(
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         with using_index(Path(scratch), index_url, no_index) as index:
             try:
-                collector = WheelCollector(
-                    source,
-                    index,
-                    folders=folders,
-                    lock=lock,
-                    is_bundled=is_bundled,
+                file = Path(source, "pyproject.toml")
+                project = read_project(file.parent, owner=file) if os.path.isfile(file) else None
+                collector = (
+                    ProjectCollector(source, index, project, folders=folders, lock=lock)
+                    if project and project.digest
+                    else WheelCollector(source, index, folders=folders, lock=lock, is_bundled=is_bundled)
                 )
                 stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
                 wheels = collector.wheels(
@@ -86,26 +90,38 @@ def add_package(
             )
 
 
-async def add_integration(client: Client, name: str) -> Package:
-    """Add the bundled integration with this short name, such as `sqlite`. Raises `Stop` or a client error."""
+async def add_integration(client: Client, name: str, folder: Path | None = None) -> Package:
+    """Add the bundled integration with this short name, such as `sqlite`. Raises `Stop` or a client error.
+
+    Its dependencies come from the indexes of the project in `folder`.
+    """
     package = bundled.integrations()[name].package
-    return await resolve_and_add(client, f"{package}>=0", package, await _stored_pins(client, package))
+    return await resolve_and_add(
+        client, f"{package}>=0", package, await _stored_pins(client, package), folder
+    )
 
 
 async def resolve_and_add(
-    client: Client, source: str, package: str, stored_pins: Mapping[str, Sequence[str]]
+    client: Client,
+    source: str,
+    package: str,
+    stored_pins: Mapping[str, Sequence[str]],
+    project: UvProject | Path | None = None,
 ) -> Package:
-    """Add a requirement or a wheel with its dependencies. `stored_pins` is as for `WheelCollector.wheels`."""
+    """Add a requirement or a wheel with its dependencies.
+
+    `stored_pins` is as for `WheelCollector.wheels`, and `project` as for `collector_for`.
+    """
     import msgspec
 
+    from cli.integrations.project_wheels import collector_for
     from node.features.integrations.packages.machines import MachineKind
-    from node.features.integrations.sources.package_wheels import WheelCollector
 
     machines = msgspec.convert((await client.packages.machines())["machines"], list[MachineKind])
 
     def collect(scratch: Path) -> dict[Path, list[str]]:
         with using_index(scratch) as index:
-            collector = WheelCollector(source, index, folders=(), lock=None)
+            collector = collector_for(source, index, project)
             return collector.wheels(machines, stored_pins=stored_pins, partial=False)
 
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:

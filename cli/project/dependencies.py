@@ -2,30 +2,54 @@
 
 from __future__ import annotations
 
+import os
 import re
-import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from packaging.requirements import InvalidRequirement
 from packaging.utils import canonicalize_name
 
+from cli.integrations.uv_project import (
+    HOST_NAMES,
+    Declaration,
+    Table,
+    UvProject,
+    local_path,
+    read_project,
+    read_toml,
+    table_at,
+)
 from cli.project.python_files import SourceFiles, StepsInvalid, read_file
-from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST, parse_requirement
+from node.features.integrations.packages.wheel_selection import parse_requirement
+from node.features.integrations.sources.errors import SourceUnusable
+from node.features.integrations.sources.package_index import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
 
-DEPENDENCY_FILES: Final = ("pyproject.toml", "requirements.txt")
 _INLINE_BLOCK: Final = re.compile(r"^# /// script[ \t]*\n((?:#.*\n)*?)# ///[ \t]*$", re.MULTILINE)
-_INCLUDE: Final = re.compile(r"(?:-r|--requirement)[ =]*(.+)")
+_OPTION: Final = re.compile(r"(--[\w-]+|-\w)[ =]*(.*)")
 _COMMENT_OR_HASH: Final = re.compile(r"(^|\s)(#.*|--hash[= ]\S+|\\$)")
+_LONG_OPTIONS: Final = {
+    "-r": "--requirement",
+    "-c": "--constraint",
+    "-e": "--editable",
+    "-i": "--index-url",
+    "-f": "--find-links",
+}
 
 
 class Dependencies(NamedTuple):
-    """The sorted requirements of some code, and the file that declares them, if there is one."""
+    """The sorted requirements of some code, the file that declares them, and the settings that say where they are."""
 
     requirements: tuple[str, ...] = ()
     file: Path | None = None
+    project: UvProject = UvProject()
+
+    @property
+    def identity(self) -> tuple[str, ...]:
+        """The strings that change when the code needs other libraries. They are the same on every machine."""
+        return (*self.requirements, *filter(None, [self.requirements and self.project.digest]))
 
     @property
     def advice(self) -> str:
@@ -41,47 +65,94 @@ class Dependencies(NamedTuple):
 def read_dependencies(sources: SourceFiles, folders: Sequence[Path]) -> Dependencies:
     """Return what the inline blocks declare, or else the first dependency file in `folders`. Raises `StepsInvalid`.
 
-    A dependency file may serve other programs too, so it is ignored if the code imports no library.
+    A pyproject.toml may also be further up. A dependency file may serve other programs too, so it is ignored if the
+    code imports no library.
     """
+    try:
+        return _read(sources, folders)
+    except SourceUnusable as error:
+        raise StepsInvalid(error.message) from None
+    except OSError as error:
+        raise StepsInvalid(f"{error.filename}: {error.strerror}") from None
+
+
+def without_index_credentials(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the files without the credentials that URLs have in inline script metadata."""
+    cleaned = dict(files)
+    for name in (each for each in files if each.endswith(".py")):
+        text = _INLINE_BLOCK.sub(
+            lambda block: without_credentials(block[0]), files[name].decode(errors="surrogateescape")
+        )
+        cleaned[name] = text.encode(errors="surrogateescape")
+    return cleaned
+
+
+def _read(sources: SourceFiles, folders: Sequence[Path]) -> Dependencies:
     inline = {}
     for name, content in sources.contents.items():
         text, path = content.decode(errors="replace") if name.endswith(".py") else "", sources.root / name
         if block := _INLINE_BLOCK.search(text):
             toml = "\n" * text.count("\n", 0, block.start(1)) + re.sub(r"(?m)^# ?", "", block[1])
-            inline[path] = _listed_in(path, toml, _parse_toml(path, toml))
+            inline[path] = toml, read_toml(path, toml)
     if inline:
-        return _checked([each for found in inline.values() for each in found], next(iter(inline)))
-    candidates = (folder / name for folder in folders for name in DEPENDENCY_FILES)
-    for path in filter(Path.is_file, candidates) if sources.imports_libraries else ():
+        declared = [each for path, found in inline.items() for each in _listed_in(path, *found)]
+        settings = [Declaration(path, table_at(table, "tool", "uv")) for path, (_, table) in inline.items()]
+        return _checked(
+            declared,
+            next((each for each in inline if os.path.isfile(f"{each}.lock")), next(iter(inline))),
+            settings,
+        )
+    candidates = [folder / name for folder in folders for name in ("pyproject.toml", "requirements.txt")]
+    candidates += [
+        Path(os.path.relpath(each / "pyproject.toml")) for each in Path(os.path.abspath(folders[-1])).parents
+    ]
+    for path in filter(os.path.isfile, candidates) if sources.imports_libraries else ():
         if path.suffix == ".txt":
-            return _checked(list(_requirement_lines(path, set())), path)
+            settings = []
+            return _checked(list(_requirement_lines(path, settings)), path, settings)
         text = _read_text(path)
-        if isinstance(project := _parse_toml(path, text).get("project"), dict) and "dependencies" in project:
-            return _checked(_listed_in(path, text, project), path)
+        if "dependencies" in (project := table_at(read_toml(path, text), "project")):
+            return _checked(_listed_in(path, text, project), path, [])
     return Dependencies()
 
 
-def _checked(declared: Sequence[tuple[str, str]], file: Path) -> Dependencies:
-    """Validate pairs of a location and a requirement."""
+def _checked(declared: Sequence[tuple[str, str]], file: Path, settings: list[Declaration]) -> Dependencies:
+    """Validate pairs of a location and a requirement. A requirement's URL becomes a source in the settings."""
     requirements = set()
     for location, text in declared:
         try:
             requirement = parse_requirement(text)
-        except InvalidRequirement:
-            requirement = None
-        if (
-            requirement is None or requirement.url
-        ):  # The text is not quoted, because a URL may hold a password.
+        except InvalidRequirement:  # The text is not quoted, because a URL may hold a password.
             raise StepsInvalid(
-                f"{location}: write a dependency as NAME or NAME>=VERSION. Paths, URLs and options are not "
-                "supported; set the package index in your pip or uv settings"
+                f"{location}: write a dependency as NAME, NAME>=VERSION or NAME @ URL"
+            ) from None
+        if canonicalize_name(requirement.name) in HOST_NAMES:
+            continue
+        if requirement.url:
+            source = _source_at(requirement.url) | (
+                {"marker": str(requirement.marker)} if requirement.marker else {}
             )
-        if canonicalize_name(requirement.name) not in (PROVIDED_BY_HOST, "thaiyyal"):
-            requirements.add(str(requirement))
-    return Dependencies(tuple(sorted(requirements)), file)
+            settings.append(Declaration(file, {"sources": {requirement.name: source}}))
+            requirement.url = None
+        requirements.add(str(requirement))
+    return Dependencies(tuple(sorted(requirements)), file, read_project(file.parent, settings, file))
 
 
-def _listed_in(path: Path, text: str, table: dict[str, Any]) -> list[tuple[str, str]]:
+def _source_at(url: str) -> Table:
+    """Convert the URL of a requirement to an entry of `[tool.uv.sources]`."""
+    url = re.sub(r"^file://+\$\{PROJECT_ROOT\}/", "", url)
+    address, _, fragment = url.partition("#")
+    source = {"subdirectory": found[1]} if (found := re.search("subdirectory=([^&]+)", fragment)) else {}
+    if git := re.fullmatch(r"git\+(\w+://[^/]*/[^@]*)(?:@(.+))?", address):
+        return source | {"git": git[1]} | ({"rev": git[2]} if git[2] else {})
+    if address.startswith("file:") or ":" not in address:
+        return {
+            "path": os.path.normpath(Path(local_path(address) or address, source.get("subdirectory", "")))
+        }
+    return source | {"url": address if source else url}
+
+
+def _listed_in(path: Path, text: str, table: Table) -> list[tuple[str, str]]:
     """Return the location and text of each of a TOML table's `dependencies`."""
 
     def location(word: str) -> str:
@@ -95,24 +166,51 @@ def _listed_in(path: Path, text: str, table: dict[str, Any]) -> list[tuple[str, 
     return [(location(each), each) for each in listed]
 
 
-def _requirement_lines(path: Path, seen: set[Path]) -> Iterator[tuple[str, str]]:
-    seen.add(path.resolve())
+def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tuple[str, str]]:
+    """Yield the location and text of each requirement in a requirements.txt, and add its options to `settings`."""
+    table: Table = {}
+    settings.append(Declaration(path, table))
     for number, line in enumerate(_read_text(path).splitlines(), 1):
-        text = _COMMENT_OR_HASH.sub("", line).strip()
-        if include := _INCLUDE.fullmatch(text):
-            if (other := path.parent / include[1]).resolve() not in seen:
-                yield from _requirement_lines(other, seen)
-        elif text:
-            yield f"{path}:{number}", text
+        text = re.sub(
+            r"\$\{(\w+)\}",
+            lambda name: os.environ.get(name[1], name[0]),
+            _COMMENT_OR_HASH.sub("", line).strip(),
+        )
+        option, value = found.groups() if (found := _OPTION.fullmatch(text)) else ("", text)
+        match _LONG_OPTIONS.get(option, option):
+            case "--requirement" | "--constraint" if any(
+                (path.parent / value).resolve() == each.file.resolve() for each in settings
+            ):
+                pass
+            case "--requirement":
+                yield from _requirement_lines(path.parent / value, settings)
+            case "--constraint":
+                lines = [each for _, each in _requirement_lines(path.parent / value, settings)]
+                table.setdefault("constraint-dependencies", []).extend(lines)
+            case "--index-url" | "--extra-index-url" as name:
+                table.setdefault("index", []).append({"url": value, "default": name == "--index-url"})
+            case "--find-links":
+                table.setdefault("find-links", []).append(value)
+            case "--no-index":
+                table["no-index"] = True
+            case "" | "--editable":
+                yield from [(f"{path}:{number}", _named(value, settings[0].file.parent))] if value else ()
+            case _:
+                raise StepsInvalid(
+                    f"{path}:{number}: {option} is not supported here; put uv's setting in a uv.toml"
+                )
 
 
-def _parse_toml(path: Path, text: str) -> dict[str, Any]:
-    try:
-        return tomllib.loads(text)
-    except (tomllib.TOMLDecodeError, RecursionError) as error:
-        line = re.search(r"at line (\d+)", str(error))
-        number = line[1] if line else text.rstrip().count("\n") + 1
-        raise StepsInvalid(f"{path}:{number}: invalid TOML: {str(error).partition(' (at ')[0]}") from None
+def _named(text: str, folder: Path) -> str:
+    """Add the name to a requirement that is only a path or a URL, if its project, file name or `#egg=` has one."""
+    if not (found := re.fullmatch(r"((?:\.|[\w+-]*:?/)[^;\[]*?|[^\s@]+\.whl)(\[.*\])?\s*(;.*)?", text)):
+        return text
+    place, extras, marker = found.groups("")
+    if name := re.search(r"egg=([\w.-]+)", place) or re.search(r"([\w.]+)-[^/]*\.whl", place):
+        return f"{name[1]}{extras} @ {place} {marker}"
+    file = (local_path(place) or folder / place) / "pyproject.toml"
+    project = table_at(read_toml(file), "project") if os.path.isfile(file) else {}
+    return f"{project['name']}{extras} @ {place} {marker}" if "name" in project else text
 
 
 def _read_text(path: Path) -> str:

@@ -302,7 +302,7 @@ class ProjectPackages(WorkflowValidator):
                 self._planned[item.title] = found.description
 
     async def _add(self, name: str) -> list[str]:
-        return _added_lines("integration", await add_integration(self.client, name))
+        return _added_lines("integration", await add_integration(self.client, name, self._files.project.root))
 
     # --- validation
 

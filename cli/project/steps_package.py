@@ -27,7 +27,7 @@ import thaiyyal
 from cli.common import exits
 from cli.integrations.local_environments import library_folder
 from cli.integrations.package_upload import resolve_and_add
-from cli.project.dependencies import Dependencies, read_dependencies
+from cli.project.dependencies import Dependencies, read_dependencies, without_index_credentials
 from cli.project.layout import Project, source_files
 from cli.project.project_sources import project_sources, workflow_modules
 from cli.project.python_files import SourceFiles, StepsInvalid, module_name
@@ -74,9 +74,9 @@ class CodePackage:
         folders: Sequence[Path],
     ) -> CodePackage:
         """Take a snapshot of `sources`, with the dependencies that `folders` declare. Raises `StepsInvalid`."""
-        files, dependencies = sources.contents, read_dependencies(sources, folders)
+        files, dependencies = without_index_credentials(sources.contents), read_dependencies(sources, folders)
         hashes = [(name, hashlib.sha256(content).hexdigest()) for name, content in sorted(files.items())]
-        digest = hashlib.sha256(json.dumps([*hashes, *dependencies.requirements]).encode()).hexdigest()[:12]
+        digest = hashlib.sha256(json.dumps([*hashes, *dependencies.identity]).encode()).hexdigest()[:12]
         return cls(
             sources.root,
             location,
@@ -142,9 +142,9 @@ def describe(steps: CodePackage, version: str) -> PackageDescription:
 
 def local_libraries(steps: CodePackage) -> str:
     """Return a folder on this machine with the code's dependencies, or "" if it has none. Raises `StepsInvalid`."""
-    requirements, file = steps.dependencies
+    requirements, file, project = steps.dependencies
     try:
-        return str(library_folder(requirements)) if requirements else ""
+        return str(library_folder(requirements, project)) if requirements else ""
     except (exits.Stop, OSError, ValueError) as error:
         raise StepsInvalid(f"{file}: cannot install the dependencies: {error}") from None
 
@@ -228,7 +228,9 @@ async def upload(client: Client, steps: CodePackage, version: str, previous: Pac
             wheels = (await client.packages.get(previous.pin)).wheels if previous else None
             pins = {each["name"]: each["version"] for each in wheels or ()} | {steps.package: version}
             preferred = {version: list(map("==".join, pins.items()))} if wheels else {}
-            return await resolve_and_add(client, str(wheel), steps.package, preferred)
+            return await resolve_and_add(
+                client, str(wheel), steps.package, preferred, steps.dependencies.project
+            )
     except ApiError as refusal:
         if refusal.status == 403 and refusal.code != "role_forbidden":
             refusal.what_to_do = (

@@ -134,6 +134,7 @@ class FileWatcher(ABC):
                     *(code.root / name for name in code.files),
                     *code.watched,
                     code.dependencies.file,
+                    *code.dependencies.project.files,
                 )
                 if path is not None
             ]
@@ -191,7 +192,8 @@ class ProjectWatcher(FileWatcher):
     def _find_removals(self, previous: dict[Path, str]) -> dict[Path, str]:
         """Return the command that removes each file's resource. A workflow that cannot be parsed retains its ID."""
         removals, project = {}, self._project
-        others = (path for path in self._synced if not path.is_relative_to(project.workflows))
+        inside = (path for path in self._synced if path.is_relative_to(project.root))
+        others = (path for path in inside if not path.is_relative_to(project.workflows))
         for path in filter(form_of, (*workflow_folder_files(project.workflows), *others)):
             folder = path.relative_to(project.root).parts[0]
             if removal := _REMOVALS.get(folder):

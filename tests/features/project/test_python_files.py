@@ -75,7 +75,7 @@ def test_dependencies_come_from_the_first_place_that_declares_them_and_change_th
     ("files", "path", "place"),
     [
         ({"requirements.txt": "a\n-e .\n"}, "shop.py", "requirements.txt:2: "),
-        ({"requirements.txt": "a @ https://me:hush@example.com/a.whl"}, "shop.py", "requirements.txt:1: "),
+        ({"requirements.txt": "a b @ https://me:hush@example.com/a.whl"}, "shop.py", "requirements.txt:1: "),
         ({"requirements.txt": "-r absent.txt"}, "shop.py", "absent.txt: "),
         ({"pyproject.toml": PYPROJECT.replace("listed", "a b")}, "shop.py", "pyproject.toml:4: "),
         ({"pyproject.toml": '[project]\ndependencies = "a"'}, "shop.py", "pyproject.toml:2: "),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import http.client
+import json
 import netrc
 import os
 import re
@@ -14,17 +15,18 @@ import shutil
 import ssl
 import subprocess
 import sys
+import tempfile
 import tomllib
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from packaging.utils import parse_wheel_filename
+from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
@@ -32,11 +34,18 @@ from node.features.integrations.packages.state import wheel_bytes_max
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 from node.features.integrations.sources.errors import SourceUnusable, WheelResolutionError, WheelsUnavailable
 from node.features.integrations.sources.index_settings import read_pip_settings, uv_configured_indexes
+from node.features.integrations.sources.repacking import RequirementRule, repack
 
 _INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
 _EXTRA_INDEX_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
 _PATH_VARIABLES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NETRC", "UV_CONFIG_FILE", "UV_DEFAULT_INDEX")
-_ACCESS_HINT: Final = "put credentials in --index-url or ~/.netrc, and name a private CA in SSL_CERT_FILE"
+_PROJECT_VARIABLES: Final = ("UV_PROJECT", "UV_WORKING_DIR", "UV_FROZEN", "UV_LOCKED", "UV_COMPILE_BYTECODE")
+_INDEX_SETTINGS: Final = ("index", "index-url", "extra-index-url", "no-index")
+_ACCESS_HINT: Final = (
+    "put credentials in UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD, the URL or ~/.netrc, and name a private "
+    "CA in SSL_CERT_FILE"
+)
+_TRUE: Final = ("1", "true", "yes", "on")
 _GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.
 _UV_TIMEOUT_S: Final = 900.0
 _READ_TIMEOUT_S: Final = 60.0
@@ -84,11 +93,17 @@ class PackageIndex:
     """Receives progress messages."""
     waiting_for: Callable[[str], AbstractContextManager[object]] = nullcontext
     """Wraps each slow operation, and receives its description."""
+    settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """A project's `[tool.uv]` table, with absolute paths."""
+    is_locked: bool = False
+    """Whether a lock file has already selected the indexes."""
+    original_hashes: dict[Path, str] = field(default_factory=dict)
+    """The hash that uv has verified, for each wheel that was zipped again."""
 
     def build(self, project: Path) -> Path:
         """Build a wheel from a folder with a pyproject.toml. Raises `WheelsUnavailable` on failure."""
         built = self.scratch / "built"
-        self._uv(
+        self.uv(
             f"cannot build {project}", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
         )
         return next(built.glob("*.whl"))
@@ -106,40 +121,95 @@ class PackageIndex:
 
         Raises `WheelResolutionError`, or `WheelsUnavailable` if the index cannot be used.
         """
-        inputs = {
-            "wanted": [requirement],
-            "constraints": constraints,
-            "given": [f"{PROVIDED_BY_HOST}; python_version < '3'"],
-        }
-        for name, lines in inputs.items():
-            (self.scratch / f"{name}.txt").write_text("\n".join(lines))
-        lock = self.scratch / "pylock.toml"
-        lock.write_text(_seed_lock(preferred))
-        self._uv(
-            f"no wheels were found for {machine.name}",
-            *("pip", "compile", "wanted.txt", "--constraints", "constraints.txt", "--overrides", "given.txt"),
-            *("--output-file", lock.name, "--only-binary", ":all:"),
-            *("--python-version", machine.python, "--python-platform", uv_platform(machine.platform)),
-            *(f"--find-links={each.resolve().as_uri()}" for each in folders),
-        )
+        for name, lines in (("wanted.txt", [requirement]), ("constraints.txt", constraints)):
+            (self.scratch / name).write_text("\n".join(lines))
+        lock = self.compile(machine, preferred, folders, "wanted.txt", "--constraints", "constraints.txt")
         best: dict[str, LockedWheel] = {}
-        for each in sorted(
-            read_lock(lock.read_text(), self.scratch), key=lambda each: machine.rank_of(each.file)
-        ):
+        for each in sorted(read_lock(lock, self.scratch), key=lambda each: machine.rank_of(each.file)):
             best.setdefault(each.name, each)
         return list(best.values())
 
-    def fetch(self, wheel: LockedWheel) -> Path:
-        """Download a wheel and verify it against the index's hash. Raises `WheelsUnavailable` on failure."""
+    def compile(
+        self,
+        machine: MachineKind,
+        preferred: Sequence[str],
+        folders: Sequence[Path],
+        *arguments: str,
+        requirements: Sequence[str] = (),
+    ) -> str:
+        """Run `uv pip compile`, and return its pylock.toml. The input `pyproject.toml` lists `requirements`."""
+        (self.scratch / "given.txt").write_text(f"{PROVIDED_BY_HOST}; python_version < '3'")
+        lock = self.scratch / "pylock.toml"
+        lock.write_text(_seed_lock(preferred))
+        self.uv(
+            f"no wheels were found for {machine.name}",
+            *(
+                "pip",
+                "compile",
+                "--overrides",
+                "given.txt",
+                "--output-file",
+                lock.name,
+                "--only-binary",
+                ":all:",
+            ),
+            *arguments,
+            *_target_options(machine),
+            *(f"--find-links={each.resolve().as_uri()}" for each in folders),
+            requirements=requirements,
+        )
+        return lock.read_text("utf-8")
+
+    def fetch_with_uv(
+        self, packages: Sequence[Mapping[str, Any]], machine: MachineKind, rule: RequirementRule | None = None
+    ) -> list[Path]:
+        """Let uv download or build these entries of a pylock.toml, each with one file, and return their wheels.
+
+        uv verifies their hashes. Raises `WheelsUnavailable`.
+        """
+        work = Path(tempfile.mkdtemp(dir=self.scratch))
+        lock = {"lock-version": "1.0", "created-by": "uv", "packages": packages}
+        (work / "pylock.toml").write_text(_toml_text(lock), "utf-8")
+        self.uv(
+            f"the libraries for {machine.name} cannot be downloaded or built",
+            *("pip", "install", "--requirements", str(work / "pylock.toml"), "--target", str(work / "site")),
+            *("--link-mode=symlink", "--no-compile-bytecode", *_target_options(machine)),
+            # uv would otherwise reuse a build for as long as its pyproject.toml is unchanged.
+            *(f"--reinstall-package={each['name']}" for each in packages if "directory" in each),
+        )
+        wheels = []
+        links = {
+            canonicalize_name(each.parent.name.partition("-")[0]): each
+            for each in work.glob("site/*.dist-info/WHEEL")
+        }
+        for package in packages:
+            if not (link := links.get(package["name"])) or not link.is_symlink():
+                raise WheelsUnavailable(
+                    f"uv did not link {package['name']} into {work}, which must support symbolic links"
+                )
+            listed = next(iter(package.get("wheels", ())), {})
+            # The link leads to the unchanged content of the wheel in uv's cache.
+            wheels.append(repack(link.resolve().parent, self.scratch, listed.get("name", ""), rule))
+            self.original_hashes[wheels[-1]] = listed.get("hashes", {}).get("sha256", "")
+        return wheels
+
+    def fetch(self, wheel: LockedWheel, machine: MachineKind) -> Path:
+        """Download a wheel and verify it against the index's hash. Raises `WheelsUnavailable` on failure.
+
+        A direct download is tried first, because it retains the hash that lock files and stored versions list.
+        """
         address = urlsplit(wheel.url)
         path = Path(unquote(address.path)) if address.scheme == "file" else self.scratch / wheel.file
         if not path.exists():
             try:
                 path.write_bytes(self._download(wheel))
-            except (OSError, ValueError, http.client.HTTPException) as error:
-                text = f"cannot download {wheel.file} from {address.hostname}: {error}"
-                raise WheelsUnavailable(text, f"; {_ACCESS_HINT}") from None
-        if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
+            except (OSError, ValueError, http.client.HTTPException):  # uv knows more ways to log in.
+                hashes = {"sha256": wheel.sha256} if wheel.sha256 else {}
+                listed = {"name": wheel.file, "url": wheel.url, "hashes": hashes}
+                return self.fetch_with_uv(
+                    [{"name": wheel.name, "version": wheel.version, "wheels": [listed]}], machine
+                )[0]
+        if wheel.sha256 and (found := self.original_hashes.get(path) or sha256_of(path)) != wheel.sha256:
             text = f"{wheel.file} has the SHA-256 hash {found}, but the package index lists {wheel.sha256}"
             raise WheelsUnavailable(f"{text}. Nothing was added. Contact the operator of the index")
         return path
@@ -190,7 +260,10 @@ class PackageIndex:
         """pip's settings. Its package sources are omitted if `url` or uv's own settings select an index."""
         settings = read_pip_settings()
         uv_variables = (*_INDEX_VARIABLES[:2], *_EXTRA_INDEX_VARIABLES)
-        if self.url or any(map(os.environ.get, uv_variables)) or uv_configured_indexes():
+        has_own = self.is_locked or any(
+            key in each for each in (self.settings, self.settings.get("pip", ())) for key in _INDEX_SETTINGS
+        )
+        if self.url or has_own or any(map(os.environ.get, uv_variables)) or uv_configured_indexes():
             return {name: settings[name] for name in ("cert", "proxy") if name in settings}
         return settings
 
@@ -226,7 +299,7 @@ class PackageIndex:
         return {name: value for name, value in variables.items() if value}
 
     def _default_url(self) -> str:
-        from_variables = next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
+        from_variables = next(filter(None, map(os.environ.get, _INDEX_VARIABLES[:2])), "")
         return self.url or from_variables or self._pip.get("index-url", "")
 
     def _all_urls(self) -> list[str]:
@@ -236,17 +309,38 @@ class PackageIndex:
         given = [self.url] if self.url else [self._default_url(), *extra]
         return [re.sub(r"^[\w.-]+=", "", each) for each in given if each]
 
-    def _uv(self, failure: str, *arguments: str) -> None:
-        if not all(map(_is_valid_index_url, self._all_urls())):  # uv's own error would reveal the password.
+    def _project_variables(self) -> dict[str, str]:
+        """Return variables for the project's indexes, if the environment stops uv from reading `settings`."""
+        if not (os.environ.get("UV_NO_CONFIG") or os.environ.get("UV_CONFIG_FILE")):
+            return {}
+        variables = {"UV_INDEX": os.environ.get("UV_INDEX", "")}
+        for index in (each for each in self.settings.get("index", ()) if not each.get("explicit")):
+            name = "UV_DEFAULT_INDEX" if index.get("default") else "UV_INDEX"
+            value = "=".join(filter(None, (index.get("name"), index.get("url"))))
+            variables[name] = f"{variables.get(name, '')} {value}".strip()
+        return {name: value for name, value in variables.items() if value}
+
+    def uv(self, failure: str, *arguments: str, requirements: Sequence[str] = ()) -> None:
+        """Run uv in `scratch`, as a project with `settings` and `requirements`. Raises `WheelsUnavailable`."""
+        project = {"name": "your-code", "version": "0", "dependencies": requirements}
+        tool = {"uv": {**self.settings, "workspace": {}}}
+        (self.scratch / "pyproject.toml").write_text(_toml_text({"project": project, "tool": tool}), "utf-8")
+        remote = [url for each in self.settings.get("index", ()) if ":" in (url := str(each.get("url")))]
+        if not all(
+            map(_is_valid_index_url, [*self._all_urls(), *remote])
+        ):  # uv's own error would reveal the password.
             raise SourceUnusable(
                 "the URL of the package index is invalid: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
                 "%23 and %20 for /, ?, # and a space in the password"
             )
-        left_out = (*_INDEX_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
+        left_out = (*_INDEX_VARIABLES, *_PROJECT_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
         environment = {name: value for name, value in os.environ.items() if name not in left_out}
-        environment |= self._pip_variables()
-        if not _has_uv_cache():
-            environment["UV_NO_CACHE"] = "1"
+        environment |= self._pip_variables() | self._project_variables()
+        is_cached = environment.get("UV_NO_CACHE", "").lower() not in _TRUE and not self.settings.get(
+            "no-cache"
+        )
+        if not is_cached or not _has_uv_cache():  # `fetch_with_uv` reads the cache after uv has ended.
+            environment |= {"UV_NO_CACHE": "0", "UV_CACHE_DIR": str(self.scratch / "cache")}
         if self._default_url():
             environment["UV_DEFAULT_INDEX"] = self._default_url()
         for name in _PATH_VARIABLES:  # uv runs in another folder
@@ -260,8 +354,10 @@ class PackageIndex:
             "--no-python-downloads",
             "--color=never",
         ]
-        is_off = self.is_off or self._pip.get("no-index", "").lower() in ("1", "true", "yes", "on")
-        command += ["--no-index"] * is_off + ["--no-config"] * bool(self.url)
+        is_off = self.is_off or self._pip.get("no-index", "").lower() in _TRUE
+        command += ["--no-index"] * is_off + ["--no-config"] * bool(
+            self.url and not self.settings and not self.is_locked
+        )
         try:
             with self.waiting_for("uv to resolve or build the package"):
                 done = subprocess.run(  # noqa: S603
@@ -275,13 +371,40 @@ class PackageIndex:
                 )
         except subprocess.TimeoutExpired:
             raise WheelsUnavailable(f"{failure}: uv did not finish within {_UV_TIMEOUT_S:g} s") from None
+        if (
+            "during settings discovery" in done.stderr
+        ):  # uv goes on without them, and so with the public index.
+            report = without_credentials(done.stderr.partition("during settings discovery:")[2]).strip()
+            reason = re.sub(r"(?m)^\s*(\d* *\||TOML parse error).*\n", "", report).strip().partition("\n")[0]
+            raise SourceUnusable(f"the project's uv settings are invalid. uv reports: {reason[:1000]}")
         if done.returncode:
             stderr = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
-            stderr = re.sub(r"(?<=://)\S*@", "", stderr)[-3000:]
-            if "Failed to fetch" in stderr:  # A network error must not cause a platform to be skipped.
+            stderr = without_credentials(stderr)[-3000:]
+            # A network error must not cause a platform to be skipped.
+            if "Failed to fetch" in stderr or "authentication credentials" in stderr:
                 text = f"cannot reach the package index. uv reports:\n{stderr}"
                 raise WheelsUnavailable(text, f"\nCheck its URL; {_ACCESS_HINT}.")
             raise WheelResolutionError(f"{failure}. uv reports:\n{stderr}")
+
+
+def without_credentials(text: str) -> str:
+    """Remove the user name and password from each URL in a text."""
+    return re.sub(r"""(?<=://)(?:[^\s"/]*|[^\s"/]*:(?!\d+/)[^\s"]*?)@""", "", text)
+
+
+def _toml_text(table: Mapping[str, Any]) -> str:
+    def text(value: Any) -> str:
+        if isinstance(value, Mapping):
+            return "{" + ", ".join(f"{text(key)} = {text(each)}" for key, each in value.items()) + "}"
+        if isinstance(value, list | tuple):
+            return f"[{', '.join(map(text, value))}]"
+        return json.dumps(value, ensure_ascii=False, default=lambda moment: moment.isoformat())
+
+    return "".join(f"{key} = {text(value)}\n" for key, value in table.items())
+
+
+def _target_options(machine: MachineKind) -> tuple[str, ...]:
+    return ("--python-version", machine.python, "--python-platform", uv_platform(machine.platform))
 
 
 def _is_valid_index_url(text: str) -> bool:
@@ -299,8 +422,8 @@ def _is_valid_index_url(text: str) -> bool:
 
 def _seed_lock(pins: Sequence[str]) -> str:
     """Return a lock file with the given pins. uv prefers the versions that its output file already has."""
-    rows = ['{{ name = "{}", version = "{}" }}'.format(*pin.split("==")) for pin in dict.fromkeys(pins)]
-    return f'lock-version = "1.0"\ncreated-by = "uv"\npackages = [{", ".join(rows)}]\n'
+    rows = [dict(zip(("name", "version"), pin.split("=="), strict=True)) for pin in dict.fromkeys(pins)]
+    return _toml_text({"lock-version": "1.0", "created-by": "uv", "packages": rows})
 
 
 def uv_platform(platform: str) -> str:

@@ -176,7 +176,7 @@ class WheelCollector:
             if not each.url.startswith("file:"):
                 self._check_origin(each.name)
         local = {each.file: path for each, path in self._local.items()}
-        return [local.get(each.file) or self._index.fetch(each) for each in locked]
+        return [local.get(each.file) or self._index.fetch(each, machine) for each in locked]
 
     def _resolve(self, machine: MachineKind, preferred: Sequence[str]) -> list[LockedWheel]:
         local: dict[str, list[Wheel]] = {}
@@ -205,7 +205,7 @@ class WheelCollector:
             raise WheelsUnavailable(
                 f"{path.name} is required, but {self._lock} does not list it: update the lock file, or omit --lock"
             )
-        if (found := sha256_of(path)) not in hashes:
+        if (found := sha256_of(path)) not in hashes and self._index.original_hashes.get(path) not in hashes:
             text = f"{path.name} has the SHA-256 hash {found}, but {self._lock} lists {hashes[0]}"
             raise WheelsUnavailable(f"{text}. Nothing was added. Use the wheel that the lock file lists")
 

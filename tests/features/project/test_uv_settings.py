@@ -1,0 +1,347 @@
+"""Tests where the libraries of Python code come from, with the real uv, a public index and a private one."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from uv import find_uv_bin
+
+from cli.common import exits
+from cli.integrations.project_wheels import ProjectCollector, collector_for, wheels_of
+from cli.project.python_files import StepsInvalid
+from cli.project.scripts import script_packages
+from cli.project.steps_package import CodePackage, build_wheel, local_libraries
+from node.features.integrations.sources.package_index import PackageIndex, without_credentials
+from tests.features.integrations.packages.test_wheels import NEW, OLD
+from tests.features.project.test_apply import write
+from tests.support.samples.wheels import make_wheel
+from tests.support.servers.package_index import PASSWORD, package_index
+
+CODE = "import acme\n"
+PROJECT = '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\ndependencies = ["acme"]\n'
+PINNED = '[[tool.uv.index]]\nname = "corp"\nurl = "URL"\nexplicit = true\n[tool.uv.sources]\nacme = {index = "corp"}\n'
+FIRST = '[[tool.uv.index]]\nname = "corp"\nurl = "URL"\n'
+LIBRARY = PROJECT.replace('"acme"', "").replace("shop", "acme")
+BACKEND = '[build-system]\nrequires = ["uv_build"]\nbuild-backend = "uv_build"\n'
+
+
+def inline(settings: str = "") -> str:
+    lines = ["/// script", 'dependencies = ["acme"]', *settings.splitlines(), "///"]
+    return "".join(f"# {each}\n" for each in lines) + CODE
+
+
+def serve_indexes(folder: Path) -> Iterator[SimpleNamespace]:
+    """Run both indexes. The public one has the private names too, in higher versions."""
+    for place, name, version, more in [
+        ("private", "acme", "1.0", {}),
+        ("private", "bundle", "1.0", {"requires": ["acme<2"]}),
+        ("private", "fast", "1.0", {"tag": OLD.tags[0]}),
+        ("private", "fast", "1.0", {"tag": NEW.tags[0]}),
+        ("public", "acme", "8.0", {}),
+        ("public", "acme", "9.0", {}),
+        ("public", "wrapper", "1.0", {"requires": ["acme"]}),
+        ("public", "fast", "1.0", {"tag": NEW.tags[0]}),
+    ]:
+        source = f"ORIGIN = '{place} {version}'"
+        make_wheel(folder / place, name, source, version=version, has_steps=False, **more)
+    with package_index(folder / "private") as private, package_index(folder / "public") as public:
+        yield SimpleNamespace(login=private, private=without_credentials(private), public=public)
+
+
+@pytest.fixture(scope="module")
+def indexes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimpleNamespace]:
+    yield from serve_indexes(tmp_path_factory.mktemp("indexes"))
+
+
+@pytest.fixture(autouse=True)
+def machine_settings(tmp_path: Path, indexes: SimpleNamespace, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the public index this machine's default, and give it the credentials of the private one."""
+    for name in [each for each in os.environ if each.startswith(("PIP_", "UV_"))]:
+        monkeypatch.delenv(name)
+    write({f"{tmp_path}/config/uv/uv.toml": f'[[index]]\nurl = "{indexes.public}"\ndefault = true\n'})
+    for name in ("XDG_CONFIG_HOME", "THAIYYAL_CACHE", "UV_CACHE_DIR"):
+        monkeypatch.setenv(name, str(tmp_path / ("config" if "CONFIG" in name else name)))
+    monkeypatch.setenv("UV_INDEX_CORP_USERNAME", "ann")
+    monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", PASSWORD)
+    monkeypatch.setenv("UV_HTTP_RETRIES", "0")
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+
+
+def save(indexes: SimpleNamespace, files: dict[str, str]) -> None:
+    write(
+        {
+            name: text.replace("URL", indexes.private).replace("LOGIN", indexes.login)
+            for name, text in files.items()
+        }
+    )
+
+
+def uv(*arguments: str) -> None:
+    subprocess.run([find_uv_bin(), *arguments, "--python", sys.executable, "--quiet"], check=True)
+
+
+def code(path: str = "shop.py") -> CodePackage:
+    return script_packages([Path(path)])[0]
+
+
+def origin(path: str = "shop.py") -> str:
+    """Install the file's libraries, and return where `acme` came from."""
+    return Path(local_libraries(code(path)), "acme/__init__.py").read_text().split("'")[1]
+
+
+def uploaded(scratch: Path, *machines: object) -> dict[str, bytes]:
+    """Return the unpacked content of each wheel that `deploy` would upload."""
+    scratch.mkdir()
+    own = build_wheel(code(), "1", scratch)
+    collector = collector_for(str(own), PackageIndex(scratch), code().dependencies.project)
+    wheels = collector.wheels(machines or [OLD], stored_pins={}, partial=False)
+    return {each.name: content_of(each) for each in wheels}
+
+
+def content_of(wheel: Path) -> bytes:
+    with zipfile.ZipFile(wheel) as archive:
+        return b"".join(map(archive.read, archive.namelist()))
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"pyproject.toml": PROJECT + PINNED},
+        {"pyproject.toml": PROJECT + FIRST + "default = true\n"},
+        {"pyproject.toml": PROJECT.replace("acme", "bundle") + FIRST},
+        {"pyproject.toml": PROJECT.replace("acme", "wrapper") + PINNED},
+        {"pyproject.toml": PROJECT, "uv.toml": FIRST.replace("tool.uv.", "")},
+        {"pyproject.toml": PROJECT + PINNED, "flows/eu/shop.py": inline()},
+        {"pyproject.toml": PROJECT + PINNED, "flows/eu/requirements.txt": "acme"},
+        {"flows/eu/shop.py": inline(PINNED)},
+        {"flows/eu/requirements.txt": "--extra-index-url LOGIN\nacme"},
+        {"flows/pyproject.toml": PROJECT, "pyproject.toml": PINNED + '[tool.uv.workspace]\nmembers = ["*"]'},
+    ],
+)
+def test_a_private_library_comes_from_the_projects_index(indexes, files) -> None:
+    save(indexes, {"flows/eu/shop.py": CODE} | files)
+    before = set(Path().rglob("*"))
+    assert origin("flows/eu/shop.py") == "private 1.0"
+    assert set(Path().rglob("*")) == before
+
+
+@pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "UV_CONFIG_FILE"])
+def test_the_machines_settings_do_not_hide_the_projects_index(
+    indexes, monkeypatch, tmp_path, variable
+) -> None:
+    save(indexes, {"shop.py": inline(FIRST + "default = true")})
+    file = (tmp_path / "config/uv/uv.toml").rename(tmp_path / "uv.toml")
+    monkeypatch.setenv(variable, str(file) if "FILE" in variable else indexes.public)
+    assert origin() == "private 1.0"
+
+
+@pytest.mark.parametrize(
+    ("settings", "password"),
+    [
+        (PINNED, "wrong"),
+        (FIRST, "wrong"),
+        (FIRST.replace("URL", "LOGIN") + "[tool.uv]\nindex-strategy = 5", PASSWORD),
+        (FIRST.replace("URL", f"https://ann:a/{PASSWORD}@127.0.0.1/simple"), PASSWORD),
+    ],
+)
+def test_an_unusable_private_index_is_never_replaced_by_the_public_one(
+    indexes, monkeypatch, settings, password
+) -> None:
+    save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT})
+    assert origin() == "public 9.0"
+    save(indexes, {"pyproject.toml": PROJECT + settings})
+    monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", password)
+    with pytest.raises(StepsInvalid) as raised:
+        origin()
+    assert PASSWORD not in str(raised.value)
+
+
+def test_a_private_index_that_is_down_is_an_error(indexes, tmp_path) -> None:
+    with package_index(tmp_path) as url:
+        save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT + FIRST.replace("URL", url)})
+    with pytest.raises(StepsInvalid, match="cannot reach") as raised:
+        origin()
+    assert PASSWORD not in str(raised.value)
+
+
+def test_a_new_index_variable_is_not_answered_from_the_cache(indexes, monkeypatch) -> None:
+    save(indexes, {"shop.py": inline()})
+    assert origin() == "public 9.0"
+    monkeypatch.setenv("UV_INDEX", f"corp={indexes.private}")
+    assert origin() == "private 1.0"
+
+
+@pytest.mark.parametrize("way", ["netrc", "keyring"])
+def test_uv_finds_credentials_in_other_places(indexes, monkeypatch, tmp_path, way) -> None:
+    monkeypatch.delenv("UV_INDEX_CORP_PASSWORD")
+    monkeypatch.delenv("UV_INDEX_CORP_USERNAME")
+    if way == "netrc":
+        write({"netrc": f"machine 127.0.0.1 login ann password {PASSWORD}"})
+        monkeypatch.setenv("NETRC", "netrc")
+        settings = PINNED
+    else:
+        write({"bin/keyring": f"#!/bin/sh\necho {PASSWORD}"})
+        Path("bin/keyring").chmod(0o755)
+        monkeypatch.setenv("PATH", f"{Path('bin').absolute()}:{os.environ['PATH']}")
+        url = indexes.private.replace("//", "//ann@")
+        settings = '[tool.uv]\nkeyring-provider = "subprocess"\n' + PINNED.replace("URL", url)
+    save(indexes, {"shop.py": inline(settings)})
+    assert origin() == "private 1.0"
+
+
+@pytest.mark.parametrize("owner", ["pyproject.toml", "shop.py"])
+def test_the_lock_file_decides_and_is_never_changed(indexes, owner) -> None:
+    is_script = owner == "shop.py"
+    lock, options = Path("shop.py.lock" if is_script else "uv.lock"), ["--script", owner] * is_script
+    save(indexes, {"shop.py": CODE, owner: inline() if is_script else PROJECT})
+    uv("lock", *options, "--upgrade-package", "acme==8.0")
+    first = code().digest
+    assert origin() == "public 8.0"
+    uv("lock", *options, "--upgrade")
+    assert (origin(), code().digest != first) == ("public 9.0", True)
+    content = lock.read_bytes()
+    save(indexes, {owner: inline(PINNED) if is_script else PROJECT + PINNED})
+    with pytest.raises(StepsInvalid, match="uv lock"):
+        origin()
+    assert lock.read_bytes() == content
+    uv("lock", *options)
+    assert origin() == "private 1.0"
+
+
+def test_a_lock_file_that_ignored_a_source_is_refused(indexes) -> None:
+    save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT.replace("acme", "wrapper") + PINNED})
+    uv("lock")
+    with pytest.raises(StepsInvalid, match="direct dependency"):
+        origin()
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.parametrize(
+    ("required", "settings", "expected"),
+    [
+        ("acme", '[tool.uv]\nconstraint-dependencies = ["acme<9"]', "public 8.0"),
+        ("acme>8.5", '[tool.uv]\noverride-dependencies = ["acme==8.0"]', "public 8.0"),
+        (
+            "bundle",
+            '[tool.uv]\noverride-dependencies = ["acme==8.0"]\n' + PINNED.replace("acme", "bundle"),
+            "public 8.0",
+        ),
+        ("acme", '[tool.uv]\nindex-strategy = "unsafe-best-match"\n' + FIRST, "public 9.0"),
+    ],
+)
+def test_constraints_overrides_and_the_index_strategy_apply(
+    indexes, required, settings, expected, is_locked
+) -> None:
+    save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT.replace("acme", required) + settings})
+    if is_locked:
+        uv("lock")
+    assert origin() == expected
+
+
+@pytest.mark.parametrize(
+    ("files", "is_locked"),
+    [
+        ({"pyproject.toml": PROJECT + '[tool.uv.sources]\nacme = {path = "libs/acme"}'}, False),
+        (
+            {"pyproject.toml": PROJECT + '[tool.uv.sources]\nacme = {path = "libs/acme", editable = true}'},
+            True,
+        ),
+        ({"requirements.txt": "-e ./libs/acme"}, False),
+        *(
+            (
+                {
+                    "pyproject.toml": PROJECT
+                    + '[tool.uv]\nsources.acme.workspace = true\nworkspace.members = ["libs/*"]'
+                },
+                each,
+            )
+            for each in (False, True)
+        ),
+    ],
+)
+def test_a_changed_local_library_is_a_new_version(indexes, files, is_locked) -> None:
+    module = "libs/acme/src/acme/__init__.py"
+    save(indexes, {"shop.py": CODE, "libs/acme/pyproject.toml": LIBRARY + BACKEND, module: "'first'"} | files)
+    if is_locked:
+        uv("lock")
+    first = code().digest
+    assert (origin(), code().digest) == ("first", first)
+    write({module: "'second'"})
+    assert (origin(), code().digest != first) == ("second", True)
+    assert Path(module).absolute() in code().dependencies.project.files
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_git_source_is_built(indexes, tmp_path, is_locked) -> None:
+    repository = tmp_path / "repository"
+    write({f"{repository}/pyproject.toml": LIBRARY + BACKEND, f"{repository}/src/acme/__init__.py": "'git'"})
+    for words in ("init -q", "add .", "-c user.name=a -c user.email=a@example.com commit -qm first"):
+        subprocess.run(["git", *words.split()], cwd=repository, check=True)
+    save(
+        indexes,
+        {
+            "shop.py": CODE,
+            "pyproject.toml": PROJECT + f'[tool.uv.sources]\nacme.git = "{repository.as_uri()}"',
+        },
+    )
+    if is_locked:
+        uv("lock")
+    assert origin() == "git"
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.parametrize("kind", ["index", "url"])
+def test_credentials_in_a_url_are_used_and_never_uploaded(indexes, tmp_path, kind, is_locked) -> None:
+    direct = inline().replace('"acme"', '"acme @ LOGIN/acme-1.0-py3-none-any.whl"')
+    save(
+        indexes,
+        {
+            "shop.py": direct
+            if kind == "url"
+            else inline(PINNED.replace("URL", "LOGIN").replace("corp", "own"))
+        },
+    )
+    if is_locked:
+        uv("lock", "--script", "shop.py")
+    content = b"".join(uploaded(tmp_path / "scratch").values())
+    assert (b"private 1.0" in content, PASSWORD.encode() in content) == (True, False)
+
+
+def test_each_platform_gets_its_private_wheel(indexes, tmp_path) -> None:
+    save(indexes, {"shop.py": CODE, "pyproject.toml": (PROJECT + PINNED).replace("acme", "fast")})
+    uv("lock")
+    wheels = uploaded(tmp_path / "scratch", OLD, NEW)
+    assert [b"private" in wheels[f"fast-1.0-{each.tags[0]}.whl"] for each in (OLD, NEW)] == [True, True]
+    [added] = wheels_of(["fast==1.0"], code().dependencies.project, NEW, tmp_path)
+    assert content_of(added) == wheels[added.name]
+    with pytest.raises(exits.Stop):
+        wheels_of(["fast==2.0"], code().dependencies.project, NEW, tmp_path)
+
+
+def test_an_integrations_source_folder_uses_its_settings(indexes, tmp_path) -> None:
+    points = '[project.entry-points."thaiyyal.steps"]\nshop = "shop"\n'
+    save(
+        indexes,
+        {"shop.py": CODE, "src/shop/__init__.py": "", "pyproject.toml": PROJECT + points + BACKEND + PINNED},
+    )
+    collector = ProjectCollector("./", PackageIndex(tmp_path), code().dependencies.project)
+    wheels = collector.wheels([OLD], stored_pins={}, partial=False)
+    assert [each.name for each in wheels] == ["shop-1-py3-none-any.whl", "acme-1.0-py3-none-any.whl"]
+
+
+def test_an_integration_by_name_is_downloaded_with_the_credential_variables(
+    indexes, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setenv("UV_INDEX", f"corp={indexes.private}")
+    wheels = collector_for("bundle", PackageIndex(tmp_path), None).wheels(
+        [OLD], stored_pins={}, partial=False
+    )
+    assert [b"private 1.0" in content_of(each) for each in wheels] == [True, True]
