@@ -13,6 +13,7 @@ from typing import Any, Final
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, needs_conversion
 from thaiyyal.contract.conversion.shapes import resolved
+from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.introspection import connection_fields
 from thaiyyal.contract.triggers import Event, Progress, Trigger, position_bytes_max
 from thaiyyal.step_types import StepContext, StepFailed, UserStepType
@@ -47,7 +48,7 @@ def call_step(
             inputs = given if declared.takes_input == "all" else [given, *inputs[1:]]
     if connection is not None or "connection" in data:
         data = {**data, "connection": connection}
-    return declared.call(inputs, data, ctx)
+    return declared.call(inputs, with_fresh_defaults(function, data), ctx)
 
 
 def step_result(declared: UserStepType, value: Any, *, exact: bool) -> Any:

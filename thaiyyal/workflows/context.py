@@ -17,7 +17,7 @@ from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.function_run import FunctionRun
-from thaiyyal.workflows.stored_values import dump_arguments, load_value, refuse_masked, stored_copy
+from thaiyyal.workflows.stored_values import dump_arguments, refuse_masked, stored_copy
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -211,7 +211,9 @@ class WorkflowContext:
         self, function: _Function | None, arguments: dict[str, Any], target: str
     ) -> dict[str, Any] | None:
         """Return the exact form of the arguments, or None if their receiver gets plain data."""
-        return dump_arguments(function, arguments, target) if function and self._run.version > 1 else None
+        if function is None or self._run.version == 1:
+            return None
+        return dump_arguments(function, arguments, target, self._run.generated.complete)
 
     def _prepare(
         self, method: str, target: str, original: dict[str, Any], exact: dict[str, Any] | None = None
@@ -244,12 +246,12 @@ class WorkflowContext:
         return (
             result
             if function is None
-            else _load(call, result, hints_of(function)["return"], is_checked=False)
+            else self._load(call, result, hints_of(function)["return"], is_checked=False)
         )
 
     async def _signal(self, call: _Prepared, hint: Any) -> Any:
         payload = (await self._run.call(*call))["payload"]
-        return payload if hint is None else _load(call, payload, hint, is_checked=self._run.version > 1)
+        return payload if hint is None else self._load(call, payload, hint, is_checked=self._run.version > 1)
 
     async def _decision(self, call: _Prepared) -> Decision:
         result = await self._run.call(*call)
@@ -257,13 +259,14 @@ class WorkflowContext:
         values = {name: each for name, each in result.items() if name not in (*names, "path", "value")}
         return Decision(**{name: result[name] for name in names if name in result}, values=values)
 
-
-def _load(call: _Prepared, data: Any, hint: Any, *, is_checked: bool) -> Any:
-    try:
-        return load_value(data, hint, "", is_checked=is_checked)
-    except ConversionError as error:
-        text = f"the result of {call[0].id} does not have its declared type: {error}"
-        raise StepFailed(text, code="invalid_data", retryable=False) from None
+    def _load(self, call: _Prepared, data: Any, hint: Any, *, is_checked: bool) -> Any:
+        site, arguments, _ = call
+        source = site.target if site.method == "call" else str(next(iter(arguments.values())))
+        try:
+            return self._run.generated.load(data, hint, "", is_checked=is_checked, source=source)[0]
+        except ConversionError as error:
+            text = f"the result of {site.id} does not have its declared type: {error}"
+            raise StepFailed(text, code="invalid_data", retryable=False) from None
 
 
 def _step_call(

@@ -25,8 +25,9 @@ from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
+from thaiyyal.workflows.generated_values import GeneratedValues
 from thaiyyal.workflows.guards import Guards
-from thaiyyal.workflows.stored_values import load_inputs, stored_result
+from thaiyyal.workflows.stored_values import stored_result
 from thaiyyal.workflows.task_activity import SIGNAL_TYPE, TaskActivity
 from thaiyyal.workflows.task_supervisor import TaskSupervisor
 
@@ -69,7 +70,8 @@ class FunctionRun:
         self.version: Final[int] = request.get("version", 1)  # See `FUNCTION_VERSION`.
         self.has_exact_result: Final[bool] = request.get("has_exact_result", False)
         self.started_at: Final[float] = request["started_at"]
-        self.inputs: Final[dict[str, Any]] = request["inputs"]
+        self.inputs: Final[dict[str, Any]] = dict(request["inputs"])
+        self.generated: Final = GeneratedValues(request, lambda: self.received)
         self._seed: str = request["seed"]
         self._is_fork = self._seed != self.execution_id  # A fork inherits the seed and the first calls.
         self._random: random.Random | None = None
@@ -345,7 +347,7 @@ class FunctionRun:
         """Run the function. Its remaining tasks are then cancelled and awaited, as in `asyncio.run`."""
         error: BaseException | None = None
         try:
-            inputs = load_inputs(self.declared.function, self.inputs, is_checked=self.version > 1)
+            inputs = self.generated.load_inputs(self.declared.function, self.inputs)
             coroutine = self.declared.function(ctx, **inputs)
             self.frame = getattr(coroutine, "cr_frame", None)
             self.result = stored_result(

@@ -12,6 +12,7 @@ from itertools import chain
 from typing import Any, Final
 
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, to_data
+from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.invocation import hint_of
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
@@ -42,11 +43,22 @@ def _not_storable(what: str, reason: object) -> StepFailed:
     return StepFailed(f"{what} cannot be stored: {reason}", code="not_storable", retryable=False)
 
 
-def dump_arguments(function: Callable[..., Any], arguments: Mapping[str, Any], target: str) -> dict[str, Any]:
-    """Return the exact form of the arguments of a step or a workflow function, or raise `StepFailed`."""
+def dump_arguments(
+    function: Callable[..., Any],
+    arguments: Mapping[str, Any],
+    target: str,
+    complete: Callable[[Any, Any, str, str], Any],
+) -> dict[str, Any]:
+    """Return the exact form of the arguments of a step or a workflow function, or raise `StepFailed`.
+
+    `complete` is `GeneratedValues.complete`.
+    """
     try:
         with unguarded():
-            return {name: dump(each, hint_of(function, name), name) for name, each in arguments.items()}
+            return {
+                name: complete(dump(each, hint := hint_of(function, name), name), hint, name, target)
+                for name, each in arguments.items()
+            }
     except ConversionError as error:
         raise _not_storable(f"an argument of {target}", error) from None
 
@@ -84,18 +96,23 @@ def load_value(data: Any, hint: Any, name: str, *, is_checked: bool) -> Any:
 
 
 def load_inputs(
-    function: Callable[..., Any], inputs: Mapping[str, Any], *, is_checked: bool
+    function: Callable[..., Any],
+    inputs: Mapping[str, Any],
+    *,
+    is_checked: bool,
+    load: Callable[..., Any] = load_value,
 ) -> dict[str, Any]:
     """Return a copy of the inputs that a workflow function declares, with their annotated types."""
     names = _input_names(function)
     try:
-        return {
-            name: load_value(each, hint_of(function, name), name, is_checked=is_checked)
+        given = {
+            name: load(each, hint_of(function, name), name, is_checked=is_checked)
             for name, each in inputs.items()
             if names is None or name in names
         }
     except ConversionError as error:
         raise StepFailed(str(error), code="invalid_data", retryable=False) from None
+    return with_fresh_defaults(function, given)
 
 
 @cache

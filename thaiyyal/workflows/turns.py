@@ -15,6 +15,8 @@ the receiver of the result is Python code), `seed`, `started_at`, and the histor
 
 - `calls`: `[step, arguments, location, is cancelled]` for each call so far.
 - `received`: the number of events that earlier turns have passed on, or -1 before the first turn.
+- `generated`: the records from earlier responses. `thaiyyal-node replay` adds those of the original execution as
+  `generated_before`, which the function uses and reports as new.
 - `has_ended`: whether one of them has reported an outcome.
 
 The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
@@ -26,6 +28,8 @@ commands, and none of its calls is running, the response is `{"result": …}` or
 - `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.
 - `cut_offs`: `[location, step, signal, number of tasks]` for the unfinished tasks, once the function has ended or
   restarts. `step` and `signal` are the step IDs of its call and of the signal that it was handling, or "".
+- `generated`, if there are any: `[record, events received before]` for each conversion that has generated values,
+  such as a default ID. The node does not interpret a record.
 - `outcome`, if the function has ended: `completed`, `cancelled`, or `failed` with the event `failed_at`.
 """
 
@@ -83,6 +87,7 @@ class TurnHandler:
         try:
             run.advance(request["events"], log, WorkflowContext)
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
+            has_commands = has_commands or (run.generated.new and not knows_outcome)
             if run.outcome == "completed" and not has_commands:
                 return {"result": run.result}
             if run.failure is not None and knows_outcome and not has_commands:
@@ -104,6 +109,8 @@ class TurnHandler:
             "cut_offs": run.new_cut_offs,
         }
         run.new_calls, run.new_cancellations = [], []
+        if run.generated.new:
+            response["generated"], run.generated.new = run.generated.new, []
         run.new_cut_offs = []
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from thaiyyal.contract.conversion.comparison import difference, fields_of, is_same
 from thaiyyal.contract.conversion.dumping import dump, to_data
-from thaiyyal.contract.conversion.loading import input_names, load
+from thaiyyal.contract.conversion.loading import input_names
 from thaiyyal.contract.conversion.shapes import ARRAYS, MAPPINGS, ConversionError, Shape, is_model, shape_of
 
 Path = tuple[str | int, ...]
@@ -94,9 +94,8 @@ def completed(data: Any, additions: Additions) -> Any:
     return holder[0]
 
 
-def load_completed(data: Any, additions: Additions, hint: Any, name: str) -> Any:
-    """Load data with its generated fields."""
-    value = load(completed(data, additions), hint, name)
+def _load_completed(data: Any, additions: Additions, load: Callable[[Any], Any]) -> Any:
+    value = load(completed(data, additions))
     if unset := {tuple(path) for path, _, is_unset in additions if is_unset}:
         for path, field in _missing_fields(data, value, ()):
             if path in unset and is_model(type(field.record)):
@@ -104,14 +103,16 @@ def load_completed(data: Any, additions: Additions, hint: Any, name: str) -> Any
     return value
 
 
-def load_repeatably(data: Any, known: Additions, hint: Any, name: str) -> tuple[Any, Additions]:
-    """Return a value, and the additions with which `load_completed` gives it again. They start with `known`.
+def load_repeatably(
+    data: Any, known: Additions, load: Callable[[Any], Any], hint: Any, name: str
+) -> tuple[Any, Additions]:
+    """Return a value, and the additions with which this function gives it again. They start with `known`.
 
     Raises `ConversionError` if the data does not fit, or if no additions can reproduce the value.
     """
 
     def attempt(additions: Additions) -> Any:
-        return load_completed(data, [*known, *additions], hint, name)
+        return _load_completed(data, [*known, *additions], load)
 
     value, current = attempt([]), completed(data, known)
     found = dict(_missing_fields(current, value, ()))
@@ -121,9 +122,11 @@ def load_repeatably(data: Any, known: Additions, hint: Any, name: str) -> tuple[
         return {path for path, each in fields if path in found and is_same(found[path].value, each.value)}
 
     def additions_of(paths: Any, encode: Callable[[Any], Any] = to_data) -> Additions:
-        return [
-            [list(path), encode(each.value), each.is_unset] for path, each in found.items() if path in paths
-        ]
+        additions = []
+        for path, each in found.items():
+            with contextlib.suppress(ConversionError):  # The comparison shows whether the field is needed.
+                additions += [[list(path), encode(each.value), each.is_unset]] if path in paths else []
+        return additions
 
     # A clock can give the same value twice, so fields that seem constant are left out only as a last resort.
     candidates: list[Callable[[], Additions]] = [
