@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 
 from thaiyyal.host.steps import HostStepCall, current_call
 from thaiyyal.workflows import registered
+from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.inspection import replay
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
@@ -33,6 +34,11 @@ def run_turn(name: str, request: Mapping[str, Any], call: HostStepCall) -> dict[
 def replay_history(name: str, request: Mapping[str, Any], shows_tasks: bool) -> dict[str, Any]:
     """Replay a history of the workflow `name`, without affecting the suspended function of that execution."""
     return replay(registered()[name], request, shows_tasks=shows_tasks, prepare=_capture_output)
+
+
+def check_types(name: str, signal: str | None, value: Any) -> dict[str, Any]:
+    """Return whether the workflow `name` would reject the payload of a signal, or else the inputs of a start."""
+    return {"refusal": refusal_of(registered()[name], signal, value)}
 
 
 def _discard_idle() -> None:

@@ -126,6 +126,10 @@ class HostServer:
                 )
 
                 return replay_history(name, request, shows_tasks)
+            case ["check_types", name, signal, value]:
+                from thaiyyal.host.functions import check_types
+
+                return check_types(name, signal, value)
             case ["close"]:
                 for shared in self._connections.values():
                     shared.release()

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import cache
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from thaiyyal import step_types
 from thaiyyal.contract.fields import MARKUP_FLAGS, raw
@@ -74,6 +74,15 @@ class CallSite:
         )
 
 
+class SignalType(NamedTuple):
+    """The arguments of one `ctx.signal`. A computed name is None, and a computed or missing type is `Any`."""
+
+    name: str | None
+    hint: Any
+    file: str
+    line: int
+
+
 class CallSites:
     """The call sites of one workflow. Raises `WorkflowInvalid`."""
 
@@ -87,6 +96,7 @@ class CallSites:
         )
         self.all: Final[list[CallSite]] = []
         self.by_line: Final[dict[tuple[str, int], list[CallSite]]] = {}
+        self.signals: Final[list[SignalType]] = []
         self._by_content: dict[str, CallSite] = {}
         self._ids = {declared.name}
         self._context_name = next(iter(inspect.signature(function).parameters))
@@ -205,7 +215,11 @@ class CallSites:
             yield _site(method, "approval", _keywords(source, node, "an approval"), policy)
         elif method == "signal":
             first = first or next((each.value for each in node.keywords if each.arg == "name"), None)
-            yield _site(method, "wait_signal", {"name": _name(source, first)}, policy)
+            given = [*node.args[1:2], *(each.value for each in node.keywords if each.arg == "type")]
+            name, hint = _name(source, first), source.constant(given[0]) if given else None
+            hint = Any if hint is None or hint is UNKNOWN else hint
+            self.signals.append(SignalType(None if name is UNKNOWN else name, hint, source.file, node.lineno))
+            yield _site(method, "wait_signal", {"name": name}, policy)
         elif method == "child":
             child = declaration_of(source.resolve(first)) if first else None
             name = child.name if child else _name(source, first)

@@ -115,11 +115,18 @@ class HostManager:
 
     async def replay(self, pin: str, tenant: str, workflow: str, step: str, *arguments: Any) -> Any:
         """Replay a function in the host that its step would use. See thaiyyal/workflows/inspection.py."""
+        return await self._ask_function(pin, tenant, workflow, step, "replay", *arguments)
+
+    async def check_types(self, pin: str, tenant: str, workflow: str, signal: str | None, value: Any) -> Any:
+        """Convert a signal or the inputs of a start in the host of a function. See thaiyyal/workflows/arrivals.py."""
+        return await self._ask_function(
+            pin, tenant, workflow, workflow, "check_types", workflow, signal, value
+        )
+
+    async def _ask_function(self, pin: str, tenant: str, workflow: str, step: str, *request: Any) -> Any:
         await self._catch_up(tenant)
         session = _standalone_session(tenant, workflow, step)
-        operation = HostOperation(
-            self.host_for(self.key_for(pin, session)), session, None, "replay", *arguments
-        )
+        operation = HostOperation(self.host_for(self.key_for(pin, session)), session, None, *request)
         response = await operation.result(dict[str, Any])
         return codec.decode(
             operation.output_filter.redactor_for(pack(response)).value(codec.encode(response))
