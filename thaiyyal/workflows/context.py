@@ -12,11 +12,14 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from thaiyyal.contract.conversion import ConversionError, hints_of
+from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import ExactArguments
 from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signature, with_seconds
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
+from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.guards import unguarded
 from thaiyyal.workflows.stored_values import dump_arguments, refuse_masked, stored_copy
 
 _P = ParamSpec("_P")
@@ -136,11 +139,8 @@ class WorkflowContext:
 
     def sleep(self, duration: float | timedelta, /) -> _Call[None]:
         """Wait for a number of seconds, or a `timedelta`. `asyncio.sleep` and `asyncio.timeout` are durable too."""
-        if not isinstance(duration, int | float | timedelta):
-            raise TypeError(
-                f"ctx.sleep() takes a number of seconds or a timedelta, not {type(duration).__name__}"
-            )
-        return self._run.sleep(with_seconds(duration), self._run.location_of(sys._getframe(1)))
+        seconds = sleep_seconds(duration, self._run.version)
+        return self._run.sleep(seconds, self._run.location_of(sys._getframe(1)))
 
     @overload
     def signal(self, name: str) -> _Call[Any]: ...
@@ -205,7 +205,8 @@ class WorkflowContext:
 
     def log(self, message: str, /, **fields: Any) -> None:
         """Write a line to the execution's log. A replay does not repeat it. `print` works too."""
-        self._run.report_log("log", str(message), fields)
+        with unguarded():
+            self._run.report_log("log", log_text(message), log_fields(fields))
 
     def _dump(
         self, function: _Function | None, arguments: dict[str, Any], target: str

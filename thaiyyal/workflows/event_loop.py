@@ -125,7 +125,9 @@ def _refused(what: str) -> Any:
 class WorkflowLoop(asyncio.AbstractEventLoop):
     """Runs callbacks in order until none is ready. `own_files` are the files of the user's code."""
 
-    def __init__(self, owner: LoopOwner, own_files: Container[str]) -> None:
+    def __init__(self, owner: LoopOwner, own_files: Container[str], rules: str = "") -> None:
+        self.rules = rules  # See asyncio_rules.py.
+        self.depends_on_rules = False
         self.owner = owner
         self.own_files = own_files
         self.now = 0.0

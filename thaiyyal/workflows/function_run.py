@@ -18,21 +18,24 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any, Final, NoReturn
 
+from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.durations import loop_seconds, timer_s_max
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.generated_values import GeneratedValues
 from thaiyyal.workflows.guards import Guards
+from thaiyyal.workflows.hidden_calls import imported_names, watcher
 from thaiyyal.workflows.stored_values import stored_result
 from thaiyyal.workflows.task_activity import SIGNAL_TYPE, TaskActivity
 from thaiyyal.workflows.task_supervisor import TaskSupervisor
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
-_TIMER_S_MAX: Final = 3e9  # A longer timer never fires.
+NOT_DETERMINISTIC: Final = "the function is not deterministic, or its code has changed"
 _DISCARD_ROUNDS_MAX: Final = 5
 _REFUSALS_MAX: Final = 100
 
@@ -61,13 +64,13 @@ class FunctionRun:
     printed: dict[str, str] | None = None
     """A host sends `print` output to the run through this attribute, `is_over` and `report_log`."""
 
-    def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any]) -> None:
+    def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any], rules: str) -> None:
         self.declared: Final = declared
         self.sites: Final = call_sites_of(declared)
-        self.loop: Final = WorkflowLoop(self, self.sites.own)  # type: ignore[abstract]
-        self.context: Final = Context()
+        self.loop: Final = WorkflowLoop(self, self.sites.own, rules)  # type: ignore[abstract]
         self.execution_id: Final[str] = request["execution_id"]
         self.version: Final[int] = request.get("version", 1)  # See `FUNCTION_VERSION`.
+        self.context: Final = own_context() if self.version > 1 else Context()
         self.has_exact_result: Final[bool] = request.get("has_exact_result", False)
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = dict(request["inputs"])
@@ -89,7 +92,7 @@ class FunctionRun:
         self._cancelled: set[int] = set()  # during a replay
         self._timers: dict[int, int] = {}  # call numbers, by the identity of the timer
         self._deadlines: list[tuple[float, int, asyncio.TimerHandle]] = []  # a heap
-        self._timer_location = ""
+        self._timer_location = self._endless_timer = ""
         self.outcome = ""
         self.result: Any = None
         self.failure: StepFailed | None = None
@@ -116,7 +119,9 @@ class FunctionRun:
         Raises `StepFailed` with the code `nondeterministic` if the function differs from its history.
         """
         self._log = log
-        with Guards(self.loop, self._interrupt) as guards:
+        patches, needs_watch = imported_names(self.sites)
+        watch = watcher(self.loop, self._forbid) if needs_watch and self.version > 1 else None
+        with Guards(self.loop, self._interrupt, patches, watch) as guards:
             if self.main is None:
                 self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
                 self._run_until_idle()
@@ -175,7 +180,7 @@ class FunctionRun:
             )
             if restart := self.supervisor.restart:
                 text += f"; after ctx.restart() at {restart.call[2]}, signals go to the next execution"
-            self._abandon(self._waiting_location(), text, "deadlock")
+            self._abandon(self._waiting_location(), text + self._endless_timer, "deadlock")
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
             for number in list(self.open):
@@ -308,11 +313,13 @@ class FunctionRun:
         seconds = timer.when() - self.loop.now
         if self._is_abandoned:
             self._refuse()
-        elif seconds < _TIMER_S_MAX:
+        elif (loop_seconds(seconds) if self.version > 1 else seconds) < timer_s_max:
             number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
             self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
             self._timers[id(timer)] = number
             heapq.heappush(self._deadlines, (timer.when(), number, timer))
+        else:
+            self._endless_timer = f"; the duration of the timer at {location} must be below 95 years"
 
     def cancel_timer(self, timer: asyncio.TimerHandle) -> None:
         """Cancel the call of a timer that has not fired."""
@@ -389,6 +396,10 @@ class FunctionRun:
             self.outcome, self.failed_at = "failed", self.received - 1
             self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
 
+    def _forbid(self, frame: FrameType, problem: str) -> NoReturn:
+        self._abandon(self.location_of(frame), problem, "forbidden_call")
+        raise _Abandoned
+
     def _interrupt(self, frame: FrameType | None, limit: str) -> None:
         location = self.location_of(frame)
         if location == self.sites.location:
@@ -428,7 +439,7 @@ class FunctionRun:
             return
         self._is_abandoned = self.loop.is_stopped = True
         self.differs_at = location, -1 if number is None else number
-        self._mismatch = f"{location}: the function is not deterministic, or its code has changed: {text}"
+        self._mismatch = f"{location}: {NOT_DETERMINISTIC}: {text}"
         if number is not None and number < len(self._recorded):
             step, arguments, recorded_at, _ = self._recorded[number]
             recorded = excerpt(describe_call(step, arguments), position)

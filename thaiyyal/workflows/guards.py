@@ -1,7 +1,8 @@
 """Rejects the common sources of nondeterminism in a workflow function, and interrupts a function that never yields.
 
 There is no sandbox. Direct calls are found in the source at deployment. While a function runs, the same calls fail if
-its own code makes them. Libraries may still read the clock, as `logging` does, but may not use the network.
+its own code makes them, under any name (hidden_calls.py). Libraries may still read the clock, as `logging` does, but
+may not use the network.
 """
 
 from __future__ import annotations
@@ -18,11 +19,12 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from functools import cache
-from types import FrameType
+from types import BuiltinFunctionType, FrameType, FunctionType, MethodType
 from typing import Any, Final
 
+from thaiyyal.workflows import asyncio_rules
 from thaiyyal.workflows.errors import NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 
@@ -53,30 +55,53 @@ _ALARM: Final = int(getattr(signal, "SIGALRM", 0))  # Windows has none.
 _set_handler: Final = sys.modules["_signal"].signal  # `signal.signal` spends most of its time on enums.
 _running_loop: Final = asyncio._get_running_loop
 _monotonic: Final = time.monotonic
-_as_completed: Final = asyncio.as_completed
+
+Patch = tuple[dict[str, Any], dict[str, Any]]
+"""The namespace of a module, and the replacements of some of its names."""
 
 
 def _message(owner: Any, name: str, replacement: str) -> str:
     return f"{owner.__name__}.{name}() would differ when the workflow is replayed; use {replacement}"
 
 
+FORBIDDEN: Final[dict[Any, str]] = {
+    getattr(owner, name): _message(owner, name, replacement)
+    for owner, replacements in (_REPLACEMENTS | _CLASS_REPLACEMENTS).items()
+    for name, replacement in replacements.items()
+}
+"""The error message for each function that a workflow must not call."""
+
+
+def problem_of_function(function: Any) -> str:
+    """Return why a workflow must not call this object, or "" if it may."""
+    return (
+        FORBIDDEN.get(function, "")
+        if isinstance(function, BuiltinFunctionType | FunctionType | MethodType)
+        else ""
+    )
+
+
 def problem_of_call(function: Any, node: ast.Call) -> str:
-    """Return why a workflow must not call this function, or "" if it may."""
+    """Return why a workflow must not make this call of a function, or "" if it may."""
     if function is random.SystemRandom or (function is random.Random and not node.args and not node.keywords):
         return _message(random, function.__name__, "ctx.random()")
-    if function is _as_completed and isinstance(node.func, ast.Name):
-        return "write asyncio.as_completed(), so that its tasks start in the same order when the workflow is replayed"
-    for owner, replacements in (_REPLACEMENTS | _CLASS_REPLACEMENTS).items() if callable(function) else ():
-        for name, replacement in replacements.items():
-            if getattr(owner, name, None) == function:
-                return _message(owner, name, replacement)
-    return ""
+    return problem_of_function(function)
+
+
+def is_logging(frame: FrameType | None) -> bool:
+    """Return whether `logging` runs this frame. A formatter, filter or handler may read the clock."""
+    while frame is not None and frame.f_code is not WorkflowLoop.run_until_idle.__code__:
+        if frame.f_globals.get("__name__") == "logging":
+            return True
+        frame = frame.f_back
+    return False
 
 
 def _guarded(original: Callable[..., Any], message: str) -> Callable[..., Any]:
     def guarded(*args: Any, **kwargs: Any) -> Any:
         loop = _running_loop()
-        if type(loop) is WorkflowLoop and sys._getframe(1).f_code.co_filename in loop.own_files:
+        is_own = type(loop) is WorkflowLoop and sys._getframe(1).f_code.co_filename in loop.own_files
+        if is_own and not is_logging(sys._getframe(1)):
             raise NondeterminismError(message)
         return original(*args, **kwargs)
 
@@ -85,7 +110,7 @@ def _guarded(original: Callable[..., Any], message: str) -> Callable[..., Any]:
 
 @contextlib.contextmanager
 def unguarded() -> Iterator[None]:
-    """Let the user's code read the clock and randomness, because the values are recorded or discarded. Never await in it."""
+    """Let the user's code use the clock and randomness, for values that are recorded or dropped. Never await in it."""
     loop = _running_loop()
     if type(loop) is not WorkflowLoop:
         yield
@@ -97,11 +122,6 @@ def unguarded() -> Iterator[None]:
         loop.own_files = own_files
 
 
-def _as_completed_in_order(awaitables: Iterable[Awaitable[Any]], **options: Any) -> Any:
-    """Replace `asyncio.as_completed`, which starts coroutines in the order of their memory addresses."""
-    return _as_completed([asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)], **options)
-
-
 def _audit(event: str, _: object) -> None:
     if event in _IO_EVENTS and type(_running_loop()) is WorkflowLoop:
         raise NondeterminismError(
@@ -110,10 +130,10 @@ def _audit(event: str, _: object) -> None:
 
 
 @cache
-def _patches() -> list[tuple[dict[str, Any], dict[str, Any]]]:
+def _patches() -> list[Patch]:
     """Install the audit hook, and return the replacements for each module's namespace."""
     sys.addaudithook(_audit)
-    return [(vars(asyncio), {"as_completed": _as_completed_in_order})] + [
+    return [(vars(asyncio), asyncio_rules.FUNCTIONS)] + [
         (
             vars(module),
             {
@@ -130,10 +150,18 @@ class Guards:
 
     Call `progress` for each event. `interrupt` is called from a signal handler if that does not happen in time. It
     receives the current frame and the limit, and must raise. Signals work only in the main thread.
+    `patches` are for the user's modules, and `watch` is a function for `sys.setprofile`.
     """
 
-    def __init__(self, loop: WorkflowLoop, interrupt: Callable[[FrameType | None, str], None]) -> None:
-        self._loop, self._interrupt = loop, interrupt
+    def __init__(
+        self,
+        loop: WorkflowLoop,
+        interrupt: Callable[[FrameType | None, str], None],
+        patches: Sequence[Patch] = (),
+        watch: Callable[[FrameType, str, Any], None] | None = None,
+    ) -> None:
+        self._loop, self._interrupt, self._watch = loop, interrupt, watch
+        self._patches = [*_patches(), *patches]
         self._since: tuple[float, float] | None = None
 
     def progress(self) -> None:
@@ -148,16 +176,23 @@ class Guards:
         asyncio._set_running_loop(self._loop)
         self._generator_hooks = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(None, self._close_generator)
-        self._originals = [(names, {name: names[name] for name in patch}) for names, patch in _patches()]
-        for names, patch in _patches():
+        self._originals = [(names, {name: names[name] for name in patch}) for names, patch in self._patches]
+        for names, patch in self._patches:
             names.update(patch)
+        for owner, name, _, method in asyncio_rules.METHODS:
+            setattr(owner, name, method)
         self._handler = self._timer = None
         if _ALARM and threading.current_thread() is threading.main_thread():
             self._handler = _set_handler(_ALARM, self._check)
             self._timer = signal.setitimer(signal.ITIMER_REAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
+        if self._watch is not None:
+            self._profiler = sys.getprofile()
+            sys.setprofile(self._watch)
         return self
 
     def __exit__(self, *_: object) -> None:
+        if self._watch is not None:
+            sys.setprofile(self._profiler if callable(self._profiler) else None)
         outer_timer, self._timer = self._timer, None
         if outer_timer is not None:
             signal.setitimer(signal.ITIMER_REAL, 0)
@@ -166,6 +201,8 @@ class Guards:
                 signal.setitimer(signal.ITIMER_REAL, *outer_timer)
         for names, originals in self._originals:
             names.update(originals)
+        for owner, name, original, _method in asyncio_rules.METHODS:
+            setattr(owner, name, original)
         sys.set_asyncgen_hooks(*self._generator_hooks)
         asyncio._set_running_loop(self._outer_loop)
         if self._outer_task is not None:

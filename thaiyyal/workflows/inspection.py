@@ -32,10 +32,10 @@ from collections.abc import Callable, Iterable, Mapping
 from types import FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
-from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.replays import start_run
 
 tasks_max: Final = 100
 frames_max: Final = 50
@@ -59,12 +59,7 @@ def replay(
     prepare: Callable[[FunctionRun], object] = lambda run: None,
 ) -> dict[str, Any]:
     """Replay a function, and discard it. `prepare` is as for `TurnHandler`."""
-    run, failure = FunctionRun(declared, request), None
-    run.context.run(prepare, run)
-    try:
-        run.advance(request["events"], lambda stream, text, fields: None, WorkflowContext)
-    except StepFailed as differs:
-        failure = differs
+    run, failure = start_run(declared, request, lambda stream, text, fields: None, prepare)
     try:
         matches = {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
         return matches | {

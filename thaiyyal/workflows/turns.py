@@ -1,7 +1,7 @@
 """Handles the turns of workflow functions, and keeps the suspended functions of one process.
 
-A *turn* passes new events to a function, and returns its new commands. The messages are plain JSON, and contain nothing
-that is specific to Python. Calls are numbered from 0, and times are Unix seconds.
+A *turn* passes new events to a function, and returns its new commands. The messages are plain JSON.
+Calls are numbered from 0, and times are Unix seconds.
 
 A request has these fields:
 
@@ -18,11 +18,12 @@ the receiver of the result is Python code), `seed`, `started_at`, and the histor
 - `generated`: the records from earlier responses. `thaiyyal-node replay` adds those of the original execution as
   `generated_before`, which the function uses and reports as new.
 - `has_ended`: whether one of them has reported an outcome.
+- `python`: that of the latest response, or "" if it was not recorded.
 
 The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
 commands, and none of its calls is running, the response is `{"result": …}` or a failure. Otherwise it has:
 
-- `session`, and `received`.
+- `session`, `received`, and `python`: the minor version of the interpreter, such as `3.13`.
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
 - `cancelled`: `[call, events received before]` for each newly cancelled call.
 - `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.
@@ -41,9 +42,11 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from thaiyyal.workflows.asyncio_rules import PYTHON
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.function_run import FunctionRun, Log
+from thaiyyal.workflows.replays import start_run
 
 sessions_max: Final = 2000
 """The maximum number of suspended functions in one process. The one that has waited longest is discarded."""
@@ -78,14 +81,15 @@ class TurnHandler:
             session = None
         if session is None and request["session"] is not None:
             return {}
-        if session is None:
-            run = FunctionRun(declared, request)
-            run.context.run(self._prepare, run)
-        else:
-            run = session.run
-        knows_outcome = bool(run.outcome or request.get("has_ended"))
+        knows_outcome = bool(request.get("has_ended") if session is None else session.run.outcome)
+        run, differs = (
+            start_run(declared, request, log, self._prepare) if session is None else (session.run, None)
+        )
         try:
-            run.advance(request["events"], log, WorkflowContext)
+            if differs is not None:
+                raise differs
+            if session is not None:
+                run.advance(request["events"], log, WorkflowContext)
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
             has_commands = has_commands or (run.generated.new and not knows_outcome)
             if run.outcome == "completed" and not has_commands:
@@ -102,6 +106,7 @@ class TurnHandler:
         response = {
             "session": session.id,
             "received": run.received,
+            "python": PYTHON,
             "first_call": run.calls - len(run.new_calls),
             "calls": run.new_calls,
             "cancelled": run.new_cancellations,

@@ -1,0 +1,67 @@
+"""Starts a workflow function, and replays its history by the rules of asyncio under which it was recorded."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.asyncio_rules import CURRENT, NATIVE, OLDEST, PYTHON
+from thaiyyal.workflows.context import WorkflowContext
+from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.function_run import NOT_DETERMINISTIC, FunctionRun, Log
+
+_VERSIONS_DIFFER: Final = "Versions of Python can compute different results, as sum() of floats does"
+
+
+def start_run(
+    declared: DeclaredWorkflow, request: Mapping[str, Any], log: Log, prepare: Callable[[FunctionRun], object]
+) -> tuple[FunctionRun, StepFailed | None]:
+    """Run a request without a session. Return the run, and the error if the function differs from its history.
+
+    A history that started on a definition of version 1 does not say which rules it followed, so each is tried.
+    """
+
+    def attempt(given: Mapping[str, Any], rules: str) -> tuple[FunctionRun, StepFailed | None]:
+        run = FunctionRun(declared, given, rules)
+        run.context.run(prepare, run)
+        try:
+            run.advance(given["events"], log, WorkflowContext)
+        except StepFailed as differs:
+            return run, differs
+        except BaseException:
+            run.discard()
+            raise
+        return run, None
+
+    usual, *others = (CURRENT, NATIVE, OLDEST) if request.get("version", 1) > 1 else (NATIVE, OLDEST, CURRENT)
+    unchanged = (
+        pack({**request, "calls": ()}) if request["calls"] else b""
+    )  # The function may modify its values.
+    first, error = attempt(request, usual)
+    for rules in others if error is not None and unchanged and first.loop.depends_on_rules else ():
+        run, other_error = attempt(unpack(unchanged) | {"calls": request["calls"]}, rules)
+        if other_error is None:
+            first.discard()
+            return run, None
+        run.discard()
+    return first, error and _with_versions(error, request)
+
+
+def _with_versions(error: StepFailed, request: Mapping[str, Any]) -> StepFailed:
+    """Name the versions of Python in the error, if they can be its cause."""
+    recorded, text = request.get("python"), error.message
+    if recorded and recorded != PYTHON:
+        versions = f"the execution last ran on Python {recorded}, and its replay on Python {PYTHON} differs"
+        if request.get("matches_calls"):  # The code has changed too.
+            text += f"; {versions}"
+        else:
+            text = text.replace(NOT_DETERMINISTIC, versions, 1)
+            text += f". {_VERSIONS_DIFFER}. Start a worker with Python {recorded}, and resume the execution"
+    elif not recorded and request.get("version", 1) == 1:
+        text += (
+            f". This replay ran on Python {PYTHON}. {_VERSIONS_DIFFER}, so if the execution started on another "
+            "version, resume it on a worker with that version"
+        )
+    return StepFailed(text, code=error.code, retryable=False)
