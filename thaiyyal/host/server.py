@@ -11,6 +11,7 @@ from typing import Any, Final
 from thaiyyal.contract import triggers
 from thaiyyal.contract.introspection import describe_all
 from thaiyyal.contract.invocation import call_trigger, list_partitions
+from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
 from thaiyyal.host.channel import NodeChannel, pack_body, pack_failure
@@ -52,9 +53,11 @@ class HostServer:
         match kind:
             case wire.CALL:
                 call = self._calls[number] = HostStepCall(self._channel, number)
-                self._tasks[number] = loop.create_task(self._call(number, call, body))
+                self._tasks[number] = loop.create_task(self._call(number, call, body), context=own_context())
             case wire.DO:
-                self._tasks[number] = loop.create_task(self._run_operation(number, body))
+                self._tasks[number] = loop.create_task(
+                    self._run_operation(number, body), context=own_context()
+                )
             case wire.CANCEL if number in self._tasks:
                 if number in self._calls:
                     self._calls[number].cancel()
