@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from functools import cache
 from typing import Any, Final
 
+from thaiyyal.contract.compensations import CALL, compensation_arguments, with_defaults
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, needs_conversion
 from thaiyyal.contract.conversion.shapes import resolved
@@ -37,8 +38,12 @@ def call_step(
     `exact` means that the caller is a workflow function, which has dumped the arguments for these annotations.
     """
     function = declared.function
-    if exact:
-        data = {name: _load(each, hint_of(function, name), name) for name, each in data.items()}
+    if exact and CALL in data:
+        data = compensation_arguments(declared, data)
+    elif exact:
+        data = {
+            name: _load(each, hint_of(function, name), name) for name, each in with_defaults(data).items()
+        }
     elif hints := _converted_parameters(function):
         data, first = _load_fields(hints, data), declared.input_field
         if inputs and first in hints:

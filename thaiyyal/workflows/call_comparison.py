@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from itertools import repeat
 from typing import Any, Final
 
+from thaiyyal.contract.compensations import DEFAULTS
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 
 _CALL_CHARS_MAX: Final = 4000
@@ -21,7 +22,13 @@ class ExactArguments(dict[str, Any]):
 
 def repeats(recorded: Any, arguments: dict[str, Any], fork_id: str) -> bool:
     """Return whether a call has its recorded arguments. Before a migration to version 2, those were plain data."""
-    if recorded == arguments or is_equivalent(recorded, arguments, fork_id):
+    if recorded == arguments:
+        return True
+    # The defaults of a step can differ between workers and versions, and the recorded ones apply.
+    recorded, given = (
+        {name: each for name, each in side.items() if name != DEFAULTS} for side in (recorded, arguments)
+    )
+    if is_equivalent(recorded, given, fork_id):
         return True
     try:
         return isinstance(arguments, ExactArguments) and is_equivalent(

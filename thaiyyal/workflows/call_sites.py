@@ -25,7 +25,6 @@ from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.guards import problem_of_call
 from thaiyyal.workflows.sources import UNKNOWN, FunctionSource, OwnFiles, last_name, reachable_sources
-from thaiyyal.workflows.undo_policies import compensation_data
 
 _STEP_TYPES: Final = {
     "sleep": "delay",
@@ -62,7 +61,8 @@ class CallSite:
     fields: frozenset[str] | None  # the names of all arguments; None if any are accepted
     id: str = ""
     location: str = ""
-    passed: tuple[str, ...] = ()  # the names of the arguments, if the policy has `undo`
+    variant: tuple[str, ...] = ()  # Sites that differ only in this get different IDs.
+    certain_at: tuple[str, int] | None = None  # a source line that can call only this site
     compensation: CallSite | None = None  # the step that the policy's `undo` names
 
     def accepts(self, method: str, target: str, policy: Policy, arguments: Mapping[str, Any]) -> bool:
@@ -121,23 +121,22 @@ class CallSites:
             raise WorkflowInvalid(problem, source.file, node.lineno)
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
             return
-        for policy in self._policies_of(source, node.func.value):
+        for policy in (policies := self._policies_of(source, node.func.value)):
             if node.func.attr not in ("undo", "restart") and node in source.statements:
                 text = f"ctx.{node.func.attr}() does nothing unless it is awaited; put `await` before it"
                 raise WorkflowInvalid(text, source.file, node.lineno)
-            for found in self._sites_of(source, node, node.func.attr, policy):
+            for found in (possible := list(self._sites_of(source, node, node.func.attr, policy))):
                 if "undo" in policy:
-                    found.passed = _passed_names(source, node, found)
-                try:
-                    site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
-                except TypeError as error:
-                    raise WorkflowInvalid(str(error), source.file, node.lineno) from None
+                    found.variant = _undo_variant(source, node, found)
+                site = self._add(found, f"{self.own.name_of(source.file)}:{node.lineno}")
+                if len(policies) == len(possible) == 1:
+                    site.certain_at = site.certain_at or (source.file, node.lineno)
                 for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
                     self.by_line.setdefault((source.file, line), []).append(site)
 
     def _add(self, site: CallSite, location: str) -> CallSite:
         # Unlike ==, repr distinguishes True from 1.
-        content = site.method, site.target, site.data, site.policy, site.passed
+        content = site.method, site.target, site.data, site.policy, site.variant
         known = self._by_content.setdefault(repr(content), site)
         if known is not site:
             return known
@@ -152,12 +151,9 @@ class CallSites:
         site.location = location
         self.all.append(site)
         if "undo" in site.policy:
-            undo = step_types.registered()[site.policy["undo"]]
-            data = compensation_data(undo, site.id, site.passed, site.constants)
-            # Each write needs a compensation step of its own, so `passed` makes the content unique.
-            site.compensation = self._add(
-                CallSite(COMPENSATION, undo.name, "task", data, {}, {}, None, passed=(site.id,)), location
-            )
+            # Each write needs a compensation step of its own. undo_policies.py builds its data.
+            undo = CallSite(COMPENSATION, site.policy["undo"], "task", {}, {}, {}, None, variant=(site.id,))
+            site.compensation = self._add(undo, location)
         return site
 
     # ---- policies
@@ -236,7 +232,7 @@ class CallSites:
         if step is UNKNOWN:  # It may be any of the user's steps.
             for each in step_types.registered().values():
                 code = getattr(inspect.unwrap(each.function), "__code__", None)
-                if code is not None and code.co_filename in self.own and not _fixed_fields(each):
+                if code is not None and code.co_filename in self.own and not fixed_fields(each):
                     yield _task_site(method, each, policy)
             return
         declared = step_declaration(step)
@@ -251,7 +247,7 @@ class CallSites:
             )
         if declared is not None:
             _check_arguments(source, node, declared)
-        if declared is not None and not _fixed_fields(declared):
+        if declared is not None and not fixed_fields(declared):
             yield _task_site(method, declared, policy)
             return
         name = step if declared is None else declared.name
@@ -260,7 +256,7 @@ class CallSites:
         arguments = _keywords(source, node, name)
         if declared is not None:
             arguments = {
-                key: value if key in _fixed_fields(declared) else UNKNOWN for key, value in arguments.items()
+                key: value if key in fixed_fields(declared) else UNKNOWN for key, value in arguments.items()
             }
         yield _site(method, name, arguments, policy)
 
@@ -303,7 +299,7 @@ def with_seconds(value: Any) -> Any:
 
 
 @cache
-def _fixed_fields(declared: UserStepType) -> frozenset[str]:
+def fixed_fields(declared: UserStepType) -> frozenset[str]:
     """Return the parameters whose literals the engine must see: the connection, and those that hold code or markup."""
     fields = describe_step(declared)["schema"]["properties"]
     flags = ("x-code", *MARKUP_FLAGS)
@@ -395,13 +391,13 @@ def step_signature(declared: UserStepType) -> inspect.Signature:
     )
 
 
-def _passed_names(source: FunctionSource, node: ast.Call, site: CallSite) -> tuple[str, ...]:
-    """Return the names of the arguments that a call with the policy `undo` certainly passes."""
+def _undo_variant(source: FunctionSource, node: ast.Call, site: CallSite) -> tuple[str, ...]:
+    """Return the variant of a call with the policy `undo`. The step IDs of stored definitions depend on it."""
     if site.method != "call" or site.target == "set":
         text = "the policy undo applies only to the ctx.call() of a write; use ctx.undo() for anything else"
         raise WorkflowInvalid(text, source.file, node.lineno)
     if site.fields is not None:
-        return tuple(sorted(site.fields))
+        return ()
     parameters = step_signature(step_types.registered()[site.target]).parameters
     names = {name for name, each in parameters.items() if each.default is each.empty}
     names.update(list(parameters)[: len(node.args) - 1], (each.arg for each in node.keywords if each.arg))

@@ -21,6 +21,7 @@ from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.guards import unguarded
 from thaiyyal.workflows.stored_values import dump_arguments, refuse_masked, stored_copy
+from thaiyyal.workflows.undo_policies import prepare_compensation
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -78,7 +79,7 @@ class WorkflowContext:
         """Return a context whose calls have this step policy, such as `retry={"max_attempts": 3}` or `queue="gpu"`.
 
         The values must be literals or module-level constants. `undo` is a step that compensates the call if the
-        execution fails or is cancelled. It gets those arguments of the call that it declares, and `result`.
+        execution fails or is cancelled, or if the call is. It gets the values that the write used, and `result`.
         """
         if undo := step_declaration(policy.get("undo")):
             policy["undo"] = undo.name
@@ -230,6 +231,8 @@ class WorkflowContext:
         file, line = frame.f_code.co_filename, frame.f_lineno
         for site in sites.by_line.get((file, line), ()):
             if site.accepts(method, target, self._policy, arguments):
+                if self._run.version > 1 and (method == "undo" or site.compensation):
+                    prepare_compensation(site, arguments)
                 return site, arguments, f"{sites.own.name_of(file)}:{line}"
         raise StepFailed(
             f"this call of {target} was not found when the workflow was deployed. Write it as ctx.{method}(…) in the "

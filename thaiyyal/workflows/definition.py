@@ -12,6 +12,7 @@ from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, 
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.sources import source_text
+from thaiyyal.workflows.undo_policies import compensation_data, problem_of_signatures, write_data
 
 source_chars_max: Final = 256 * 1024
 """The maximum length of the source files that a definition includes for display. Further files are left out."""
@@ -39,8 +40,13 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
         }
     ]
     edges = []
+    data = {site.id: site.data for site in sites.all}
     for site in sites.all:
-        node = {"id": site.id, "type": site.type, "data": site.data, "location": site.location}
+        if site.compensation is not None:
+            if site.certain_at is not None and (problem := problem_of_signatures(site)):
+                raise WorkflowInvalid(problem, *site.certain_at)
+            data |= {site.id: write_data(site), site.compensation.id: compensation_data(site)}
+        node = {"id": site.id, "type": site.type, "data": data[site.id], "location": site.location}
         names = [each for each in (site.id, site.target, site.constants.get("name")) if isinstance(each, str)]
         unused.difference_update(names)
         policy = {**site.policy, "undo": site.compensation.id} if site.compensation else site.policy

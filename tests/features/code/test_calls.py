@@ -201,8 +201,9 @@ def test_a_completed_function_is_not_compensated_and_a_discarded_one_makes_no_ca
 
 
 PAIRED = """
+    refunds = []
     @step_type("refund")
-    def refund(what, *, result: str | None, note: str = "default"): pass
+    def refund(what, *, result: str | None, note: str = "default"): refunds.append(locals())
     @workflow
     async def main(ctx):
         paired = ctx.with_policy(undo=refund, undo_if_in_doubt=True)
@@ -224,10 +225,10 @@ def test_an_undo_policy_compensates_writes_that_end_after_their_calls_were_cance
     d.report(hotel)
     d.run()
     assert d.root.status == {"failure": "failed", "cancellation": "cancelled"}[ending]
-    assert [data for _, data in d.effects] == [
-        {"what": "hotel"},
-        {"what": "hotel", "result": "wrote hotel"},
-        {"what": "flight", "result": None},
+    assert d.written == ["hotel", "hotel", "flight"]
+    assert d.module.refunds == [
+        {"what": "hotel", "result": "wrote hotel", "note": "default"},
+        {"what": "flight", "result": None, "note": "default"},
     ]
     d.check_recordings()
 
