@@ -7,6 +7,7 @@ import math
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import NoneType
 from typing import Any
 
 from node.api.responses.render import execution_json
@@ -23,11 +24,11 @@ from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
-from thaiyyal.contract.conversion import hints_of
-from thaiyyal.contract.serialization import NotPlain, pack, unpack
+from thaiyyal.contract.conversion import ConversionError, dump, hints_of, to_data
+from thaiyyal.contract.invocation import hint_of
 from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.call_sites import step_declaration
-from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.stored_values import load_value
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
@@ -75,7 +76,9 @@ class Workflows:
         runner = self._runner
         workflow_id = runner.catalog.add(workflow)
         compiled = runner.register(workflow_id, runner.catalog.definition(workflow_id))
-        context = codec.encode(_to_value(inputs, "the inputs")) if inputs else None
+        is_function = compiled.control.code_step is not None
+        given = _function_inputs(workflow_id, inputs) if is_function else _to_value(inputs, "inputs")
+        context = codec.encode(given) if given else None
         try:
             context = context if compiled.bind is None else compiled.bind(context)
         except (RequestInvalid, TooLarge) as error:
@@ -192,7 +195,7 @@ class ExecutionHandle:
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""
         __tracebackhide__ = True
-        value = codec.encode(_to_value(payload, "the payload"))
+        value = codec.encode(_to_value(payload, "payload"))
         self._apply(signal_command(self._world.state, self._live(), name, value))
 
     def approve(self, name: str | None = None, /, *, by: str | None = None, **fields: Any) -> None:
@@ -234,7 +237,7 @@ class ExecutionHandle:
     def _decide(self, name: str | None, by: str | None, fields: Mapping[str, Any]) -> None:
         __tracebackhide__ = True
         self._apply(
-            decision_command(self._world.state, self._live(), name, by, _to_value(fields, "the decision"))
+            decision_command(self._world.state, self._live(), name, by, _to_value(fields, "decision"))
         )
 
     def _apply(self, command: c.Command) -> None:
@@ -261,9 +264,29 @@ def _seconds(duration: float | timedelta) -> float:
     return seconds
 
 
-def _to_value(value: Any, what: str) -> Value:
+def _function_inputs(workflow_id: str, inputs: Mapping[str, Any]) -> Value:
+    """Return the inputs as a parent function sends them. JSON data stays as it is, as in a start request."""
+    __tracebackhide__ = True
+    function, found = workflows.registered()[workflow_id].function, dict(inputs)
+    for name, value in inputs.items():
+        try:
+            if not _is_json(value):
+                found[name] = dump(value, hint_of(function, name), name)
+        except ConversionError as error:
+            fail(f"the inputs of workflow {workflow_id} are invalid: {error}")
+    return from_result(found | {EXACT_RESULT: True}, "inputs")
+
+
+def _is_json(value: Any) -> bool:
+    if type(value) is dict:
+        return all(type(key) is str and _is_json(each) for key, each in value.items())
+    return all(map(_is_json, value)) if type(value) is list else type(value) in (str, int, bool, NoneType)
+
+
+def _to_value(value: Any, name: str) -> Value:
+    """Return a value as a node receives it from the Python client."""
     __tracebackhide__ = True
     try:
-        return from_result(unpack(pack(value)), what)
-    except NotPlain as error:
-        fail(f"{what} cannot contain {error}")
+        return from_result(to_data(value, name), name)
+    except ConversionError as error:
+        fail(str(error))

@@ -36,11 +36,13 @@ from pytest_thaiyyal.functions import FunctionHost, print_log
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.world import World, complete
 from thaiyyal import step_types, workflows
-from thaiyyal.contract.invocation import call_step
+from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host.channel import pack_body, pack_failure
 from thaiyyal.host.wire import Failure
 from thaiyyal.testing import Context
+from thaiyyal.workflows.declarations import EXACT_RESULT
+from thaiyyal.workflows.stored_values import load_inputs, stored_result
 
 T = TypeVar("T")
 _ENGINE: Final = ("pytest_thaiyyal.", "thaiyyal.")
@@ -159,7 +161,7 @@ class _TaskRun:
 
     def _prepare_child(self, workflow_id: str, step_id: str, inputs: dict[str, Any]) -> None:
         runner = self._runner
-        self._record(workflow_id, step_id, inputs)
+        self._record(workflow_id, step_id, _child_arguments(workflow_id, inputs))
         if mock := self._mock(step_id, workflow_id):
             runner.child_mocks[workflow_id] = mock
         runner.register(
@@ -176,18 +178,18 @@ class _TaskRun:
             )
         ctx, name = self._context(step.id, given, data), step.type
         if name == MOCKED_CHILD:
-            call = Call(self._workflow_id, data, self._now, step.id, self._task.execution_id)
-            return self._value(name, self._respond(self._runner.child_mocks[self._workflow_id], call, ctx))
+            return self._mocked_child(data, ctx)
         parameters = self._plan.definition.step_types[name].parameters
         assert parameters is not None
-        own = (
-            None
-            if parameters.connection or bundled.for_step_type(name)
-            else step_types.registered().get(name)
-        )
-        if own is not None:
-            reader = replace(own, function=_argument_reader(own.function))
-            arguments = self._invoke(lambda: call_step(reader, given, deepcopy(data), None, ctx))
+        declared = step_types.registered().get(name)
+        own = None if parameters.connection or bundled.for_step_type(name) else declared
+        if declared is not None and (own is not None or step.is_exact):
+            reader = replace(declared, function=_argument_reader(declared.function))
+            arguments = self._invoke(
+                lambda: call_step(reader, given, deepcopy(data), None, ctx, exact=step.is_exact)
+            )
+            if own is None and "connection" in data:
+                arguments["connection"] = data["connection"]
         elif given and parameters.input_field:
             arguments = {
                 **data,
@@ -197,11 +199,29 @@ class _TaskRun:
             arguments = data
         call = self._record(name, step.id, arguments)
         if mock := self._mock(step.id, name):
-            return self._value(name, self._respond(mock, call, ctx))
-        if own is None:
+            result = self._respond(mock, call, ctx)
+        elif own is None:
             self._fail_unmocked(call, f"runs the integration step {name}")
-        self._runner.check_no_misspelled_mock(call)
-        return self._value(name, self._invoke(lambda: call_step(own, given, data, None, ctx)))
+        else:
+            self._runner.check_no_misspelled_mock(call)
+            result = self._invoke(lambda: call_step(own, given, data, None, ctx, exact=step.is_exact))
+        return self._value(
+            name,
+            result
+            if declared is None
+            else self._invoke(lambda: step_result(declared, result, exact=step.is_exact)),
+        )
+
+    def _mocked_child(self, inputs: dict[str, Any], ctx: Context) -> Value:
+        workflow_id = self._workflow_id
+        call = Call(
+            workflow_id, _child_arguments(workflow_id, inputs), self._now, ctx.step_id, ctx.execution_id
+        )
+        result = self._respond(self._runner.child_mocks[workflow_id], call, ctx)
+        if EXACT_RESULT not in inputs:
+            return self._value(MOCKED_CHILD, result)
+        function = workflows.registered()[workflow_id].function
+        return self._value(MOCKED_CHILD, self._invoke(lambda: stored_result(function, result, is_exact=True)))
 
     async def _send(self, request: base.HttpRequest) -> base.HttpResponse:
         """Implement `Services.http`."""
@@ -308,6 +328,14 @@ class _StepContext(Context):
 
     def token(self, audience: str, /) -> str:
         return "***"
+
+
+def _child_arguments(workflow_id: str, inputs: dict[str, Any]) -> dict[str, Any]:
+    """Return the inputs of a child. If its parent has named its function, they have their annotated types."""
+    if EXACT_RESULT not in inputs:
+        return inputs
+    given = {name: each for name, each in inputs.items() if name != EXACT_RESULT}
+    return load_inputs(workflows.registered()[workflow_id].function, given, is_checked=False)
 
 
 @cache

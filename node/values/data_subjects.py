@@ -21,6 +21,7 @@ from node.language.v2.expressions.scope import (
     tolerating_mistakes,
 )
 from node.language.values import Value
+from node.values.exact_values import as_json
 
 subjects_max: Final = 16
 """The maximum number of data subjects of one execution, loop item or key-value entry."""
@@ -67,7 +68,7 @@ def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) ->
 
     Null, an empty string and an omitted input identify nobody and are skipped. Raises SubjectInvalid.
     """
-    scope = ExpressionScope(dict(names))
+    scope = ExpressionScope(as_json(dict(names)))
     scope.work_left = _WORK_MAX
     found: list[str] = []
     for text in expressions:

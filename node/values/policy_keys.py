@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL
+from node.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL, LEVEL_0_24
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
 from node.language.v2.expressions.grammar import compile_expression
@@ -30,6 +30,7 @@ from node.language.v2.expressions.scope import (
 )
 from node.language.values import Value
 from node.values.encrypted_format import blank_opaque_values, is_opaque
+from node.values.exact_values import as_json, may_be_exact
 from node.values.references import ReferenceInvalid, fields_of, object_of
 
 KEYS_WORK_MAX: Final = 100_000
@@ -51,10 +52,17 @@ class PolicyKeyInvalid(ValueError):
 
 
 def compute_policy_keys(
-    expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str
+    expressions: Sequence[str],
+    context: bytes | None,
+    tenant: str,
+    execution_id: str,
+    *,
+    level: int | None = None,
 ) -> list[str]:
-    """Return the key of each expression. Raises PolicyKeyInvalid."""
+    """Return the key of each expression. `level` is as for `compute_keys_or_shared`. Raises PolicyKeyInvalid."""
     inputs = codec.decode(context) if context is not None else {}
+    if context is not None and (level is None or level >= LEVEL_0_24) and may_be_exact(context):
+        inputs = as_json(inputs)
     scope = ExpressionScope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
     scope.work_left = KEYS_WORK_MAX
     return [
@@ -69,8 +77,11 @@ def compute_item_keys(
     """Return the key of each of a `Spawn`'s items, by expression. Raises PolicyKeyInvalid, which quotes no value."""
     keys: dict[str, list[str]] = {text: [] for text in expressions}
     names: dict[str, Value] = {"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}}
+    if any("inputs" in text for text in expressions):
+        names["inputs"] = as_json(inputs)
     for index, encoded in enumerate(items):
-        scope = ExpressionScope({**names, "item": codec.decode(encoded)["item"]})
+        item = codec.decode(encoded)["item"]
+        scope = ExpressionScope({**names, "item": as_json(item) if may_be_exact(encoded) else item})
         scope.work_left = KEYS_WORK_MAX
         for text in expressions:
             try:
@@ -242,7 +253,8 @@ def compute_keys_or_shared(
     All such executions share the empty key, which is the strictest choice.
 
     While the log is applied, `level` is the cluster feature level. Below 2, expression functions behave as in release
-    0.1.0, and below 3 as in 0.2.0. None selects the current behaviour.
+    0.1.0, and below 3 as in 0.2.0. Below 21, the exact form of a Python value is read as it is. None
+    selects the current behaviour.
     """
     token, token_0_2 = (
         emulate_release_0_1.set(level is not None and level < EXPRESSIONS_0_2_LEVEL),
@@ -250,7 +262,7 @@ def compute_keys_or_shared(
     )
     try:
         with tolerating_mistakes():
-            return compute_policy_keys(expressions, context, tenant, execution_id)
+            return compute_policy_keys(expressions, context, tenant, execution_id, level=level)
     except (PolicyKeyInvalid, codec.CodecError):
         return [""] * len(expressions)
     finally:

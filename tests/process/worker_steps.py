@@ -134,9 +134,8 @@ def call_sys_exit() -> None:
 @step_type("return_odd")
 def return_odd(_: Any = None, *, what: str) -> Any:
     values: dict[str, Any] = {
-        "set": {1, 2},
         "object": object(),
-        "int_key": {1: 2},
+        "tuple_key": {(1, 2): 3},
         "huge_int": 1 << 7000,
         "endless": None,
         "surrogate": "\ud800",

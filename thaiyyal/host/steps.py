@@ -14,7 +14,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from thaiyyal.contract.connections import Connection
-from thaiyyal.contract.invocation import call_step
+from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host.channel import (
@@ -104,9 +104,8 @@ class HostStepCall:
 
                 return RESULT, pack_body(run_turn(name.removeprefix(FUNCTION_PREFIX), self.data, self))
             declared = _STEP_TYPES[name]
-            if declared.is_async:
-                return RESULT, pack_body(await self._call(declared, connection))
-            return RESULT, pack_body(await self._in_thread(declared, connection))
+            result = await (self._call if declared.is_async else self._in_thread)(declared, connection)
+            return RESULT, pack_body(step_result(declared, result, exact=self._is_exact))
         except _NotStarted:
             return LATE, b""
         except BaseException as error:  # includes cancellation, which also needs a response
@@ -135,7 +134,7 @@ class HostStepCall:
         if self.cancelled:
             raise _NotStarted
         try:
-            return call_step(declared, self.inputs, self.data, connection, self)
+            return call_step(declared, self.inputs, self.data, connection, self, exact=self._is_exact)
         except StopIteration as error:  # a future cannot carry this exception
             raise RuntimeError("the function raised StopIteration") from error
 

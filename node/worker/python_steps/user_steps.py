@@ -3,10 +3,11 @@
 The node loads the same modules as its runners, because validation needs their names and effects. It never calls the
 functions.
 
-Functions receive plain Python values, as the `json` module would produce them. A whole number is an `int`, and any
-other number a `float`. The language's wrapper types (json.Number, opaque containers) arrive as numbers, lists and
-dicts. Files are `bytes` with a type and a name. All values are copies, so a function may modify them. A result is
-treated as JSON data: numbers become float64, except for integers that float64 may not represent exactly.
+Arguments and results are converted as for the steps of a package (thaiyyal/contract/invocation.py). Without an
+annotation, a function receives plain Python values, as the `json` module would produce them. A whole number is an
+`int`, and any other number a `float`. The language's wrapper types (json.Number, opaque containers) arrive as numbers,
+lists and dicts. Files are `bytes` with a type and a name. All values are copies, so a function may modify them. In a
+result, numbers become float64, except for integers that float64 may not represent exactly.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import inspect
 import os
 import threading
 import traceback
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -48,10 +49,13 @@ from node.worker.messages import BrokerRequestKind, Stream
 from node.worker.python_steps.user_modules import import_user_module
 from node.worker.runtime.broker_client import BrokerRequestFailed
 from node.worker.runtime.zombie_reaper import exit_if_forked
+from thaiyyal.contract.conversion import hints_of, needs_conversion
 from thaiyyal.contract.introspection import describe_step
+from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.files import File
+from thaiyyal.step_types import StepContext, StepTypeError, UserStepType, registered, reported_doubt
 from thaiyyal.step_types import StepFailed as UserStepFailed
-from thaiyyal.step_types import StepTypeError, UserStepType, registered, reported_doubt
 
 if TYPE_CHECKING:
     from node.worker.python_steps.certificates import StepCertificateSet
@@ -240,7 +244,7 @@ def _argument_check(declared: UserStepType, parameters: StepParameters) -> Argum
 
 
 def _with_open_records(schema: Any) -> Any:
-    """Allow additional keys in each dataclass and `TypedDict`, because the function receives a plain `dict`."""
+    """Allow additional keys in each dataclass and `TypedDict`, because a function reads only the fields it knows."""
     if not isinstance(schema, dict):
         return schema
     opened = schema | {
@@ -252,8 +256,23 @@ def _with_open_records(schema: Any) -> Any:
     return opened
 
 
+def _graph_call(declared: UserStepType) -> Callable[[list[Any], dict[str, Any], StepContext | None], Any]:
+    """Return the function through which a graph calls a step. A step that takes only plain data is called directly."""
+    if not any(
+        needs_conversion(hint) for name, hint in hints_of(declared.function).items() if name != "return"
+    ):
+        return declared.call
+    # These steps have no connections, so a field of that name is passed on as it is.
+    return lambda given, data, context: call_step(declared, given, data, data.get("connection"), context)
+
+
+def _call_exact(declared: UserStepType, data: dict[str, Any], context: StepContext | None) -> Any:
+    """Call a step for its workflow function. Only a replay does this outside a package host."""
+    return call_step(declared, [], data, None, context, exact=True)
+
+
 def _sync_run(declared: UserStepType) -> Any:
-    takes_context = declared.takes_context
+    takes_context, call = declared.takes_context, _graph_call(declared)
     origin = f"step type {declared.name}"
 
     def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -264,7 +283,10 @@ def _sync_run(declared: UserStepType) -> Any:
         context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
         pid = os.getpid()
         try:
-            result = declared.call(given, data, context)
+            if step.is_exact:
+                result = step_result(declared, _call_exact(declared, data, context), exact=True)
+            else:
+                result = call(given, data, context)
         except (Exception, SystemExit) as error:
             exit_if_forked(pid, error)
             raise _to_step_failure(error) from error
@@ -278,7 +300,7 @@ def _sync_run(declared: UserStepType) -> Any:
 
 
 def _async_run(declared: UserStepType) -> Any:
-    takes_context = declared.takes_context
+    takes_context, call = declared.takes_context, _graph_call(declared)
     origin = f"step type {declared.name}"
 
     async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -289,7 +311,10 @@ def _async_run(declared: UserStepType) -> Any:
         context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
         pid = os.getpid()
         try:
-            result = await declared.call(given, data, context)
+            if step.is_exact:
+                result = step_result(declared, await _call_exact(declared, data, context), exact=True)
+            else:
+                result = await call(given, data, context)
         except asyncio.CancelledError:
             raise
         except (Exception, SystemExit) as error:
@@ -332,7 +357,7 @@ def _to_step_failure(error: BaseException) -> StepFailed:
     return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind, in_doubt=True)
 
 
-_OUR_FILES: Final = (__file__, UserStepType.call.__code__.co_filename)
+_OUR_FILES: Final = (__file__, call_step.__code__.co_filename, UserStepType.call.__code__.co_filename)
 
 
 class RunnerStepContext:
@@ -518,22 +543,29 @@ def _from_result(value: Any, location: _ValuePath) -> Value:
     if kind is int:
         return _number(value, location)
     if kind is dict:
-        return {_key(key, location): _from_result(item, (location, key)) for key, item in value.items()}
+        return {
+            _key(key, value, location): _from_result(item, (location, key)) for key, item in value.items()
+        }
     if isinstance(value, list | tuple):
         return [_from_result(item, (location, index)) for index, item in enumerate(value)]
-    if isinstance(value, str):  # a subclass, such as an enum
-        return _text(str.__str__(value), location)
-    if isinstance(value, float):  # numpy's float64 is one
-        return float(value)
-    if isinstance(value, int):
-        return _number(int(value), location)
-    if isinstance(value, Mapping):
-        return {_key(key, location): _from_result(item, (location, key)) for key, item in value.items()}
-    if isinstance(value, datetime) and value.tzinfo is not None:
+    if isinstance(value, datetime) and value.utcoffset() is not None:
         return value
     if isinstance(value, bytes | bytearray | memoryview):
         return Bytes(bytes(value), *[_label(value, name, location) for name in ("type", "name")])
-    raise _UnsupportedValue(_describe_unsupported(value, location))
+    if inspect.iscoroutine(value):
+        value.close()  # nobody will await it
+        raise _UnsupportedValue(
+            f"a coroutine{_format_location(location)}; declare the function with `async def`"
+        )
+    return _from_result(dict(value) if isinstance(value, Mapping) else _packed(value, location), location)
+
+
+def _packed(value: Any, location: _ValuePath) -> Any:
+    """Return the plain data that a package host would send for a value."""
+    try:
+        return unpack(pack(value))
+    except NotPlain as error:
+        raise _UnsupportedValue(f"{error}{_format_location(location)}") from None
 
 
 def _text(value: str, location: _ValuePath) -> str:
@@ -562,22 +594,13 @@ def _label(value: Any, name: str, location: _ValuePath) -> str | None:
     return _text(label, location) if isinstance(label, str) else None
 
 
-def _key(key: Any, location: _ValuePath) -> str:
-    if isinstance(key, str):
-        return _text(str.__str__(key), location)
-    raise _UnsupportedValue(
-        f"a dict with a key of type {type(key).__name__}{_format_location(location)}; keys must be text"
-    )
-
-
-def _describe_unsupported(value: Any, location: _ValuePath) -> str:
-    if inspect.iscoroutine(value):
-        value.close()  # nobody will await it
-        return f"a coroutine{_format_location(location)}; declare the function with `async def`"
-    if isinstance(value, datetime):
-        return f"a datetime without a time zone{_format_location(location)}"
-    hint = "; make it a list" if isinstance(value, set | frozenset) else ""
-    return f"a value of type {type(value).__name__}{_format_location(location)}{hint}"
+def _key(key: Any, siblings: Mapping[Any, Any], location: _ValuePath) -> str:
+    if type(key) is str:
+        return _text(key, location)
+    [text] = _packed({key: None}, location)
+    if text != key and text in siblings:
+        raise _UnsupportedValue(f"a dict with two keys that are equal as text{_format_location(location)}")
+    return _text(text, location)
 
 
 def _format_location(location: _ValuePath) -> str:

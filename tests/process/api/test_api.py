@@ -29,9 +29,9 @@ NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
 BAD_STEPS = """
 from thaiyyal import step_type
 
-@step_type("returns_a_set", effect="pure")
-def returns_a_set(value):
-    return {1, 2, 3}
+@step_type("returns_complex", effect="pure")
+def returns_complex(value):
+    return 1j
 
 @step_type("returns_itself", effect="pure")
 def returns_itself(value):
@@ -125,7 +125,7 @@ async def test_a_payload_as_deep_as_the_limit_is_taken_and_deeper_ones_are_refus
     ("kind", "message"),
     [
         ("zz", "error executing node x: no executor registered for type: zz"),
-        ("returns_a_set", transcribed("set")),
+        ("returns_complex", transcribed("complex")),
         ("returns_itself", transcribed()),
         ("exits", transcribed(7)),
     ],

@@ -61,7 +61,7 @@ async def about():
 async def make(*, what: str):
     return {
         "file": lambda: bytes(100_000),
-        "set": set,
+        "object": object,
         "huge": lambda: bytes(64 << 20),
         "whole": lambda: 2**70 + 1,
     }[what]()
@@ -117,7 +117,7 @@ async def halves(*, count):
 @trigger("t.numbers", partitions=halves)
 async def numbers(*, count: int = 5, connection: Echo, partition: str, position: str | None):
     for number in range(int(position or 0) + 1, count + 1):
-        value = {4: connection.password, 5: set()}.get(number, number)
+        value = {4: connection.password, 5: object()}.get(number, number)
         yield Event(
             value,
             position=str(number),

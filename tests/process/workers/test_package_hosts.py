@@ -143,7 +143,7 @@ async def test_a_host_serves_one_tenant_and_can_import_only_the_public_sdk(rig):
     assert first["found"] == ["thaiyyal"]
     assert (await rig.value("t.make", data={"what": "file"})).data == bytes(100_000)
     assert await rig.value("t.make", data={"what": "whole"}) == 2**70 + 1
-    for what, code in (("set", "result_not_encodable"), ("huge", "output_too_large")):
+    for what, code in (("object", "result_not_encodable"), ("huge", "output_too_large")):
         assert (await rig.run("t.make", data={"what": what})).error.code == code
 
 
@@ -341,7 +341,7 @@ async def test_a_trigger_prefetches_events_and_the_node_acknowledges_them(rig):
         await reading.acknowledge(2)
         assert rig.heard == ["ack 2", "ack 3"]
         secret, broken = await reading.take()
-        assert (secret.value, broken.value, broken.problem) == (HIDDEN, None, transcribed("set"))
+        assert (secret.value, broken.value, broken.problem) == (HIDDEN, None, transcribed("object"))
         await reading.acknowledge(1)
         assert await reading.take() == []
         await reading.acknowledge(1)

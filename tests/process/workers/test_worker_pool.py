@@ -145,9 +145,8 @@ async def test_the_context_of_a_step_has_the_ids_of_its_attempt():
 @pytest.mark.parametrize(
     ("what", "values"),
     [
-        ("set", ["set"]),
         ("object", ["object"]),
-        ("int_key", ["int"]),
+        ("tuple_key", ["tuple"]),
         ("huge_int", [1000]),
         ("endless", []),
         ("surrogate", []),

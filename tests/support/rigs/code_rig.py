@@ -27,7 +27,7 @@ from node.worker.python_steps.user_steps import from_result, to_plain
 from tests.support.rigs.saga_rig import ROOT, SagaDriver
 from thaiyyal import step_types
 from thaiyyal.contract.introspection import describe_all
-from thaiyyal.contract.invocation import call_step
+from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.workflows import declarations
 from thaiyyal.workflows.turns import TurnHandler
@@ -99,7 +99,10 @@ class CodeDriver(SagaDriver):
             name = plan.definition.type_of(plan.steps[plan.segments[task.segment].steps[0]].step).name
             try:
                 return from_result(
-                    unpack(pack(self._call(name, unpack(pack(to_plain(dict(step.data)))), task))), name
+                    unpack(
+                        pack(self._call(name, unpack(pack(to_plain(dict(step.data)))), task, step.is_exact))
+                    ),
+                    name,
                 )
             except step_types.StepFailed as failed:
                 raise StepFailed(failed.message, code=failed.code, retryable=failed.retryable) from None
@@ -110,7 +113,7 @@ class CodeDriver(SagaDriver):
             return self.apply(c.Completed(*key, done.value))
         raise AssertionError("no step of this driver awaits anything")
 
-    def _call(self, name, data, task):
+    def _call(self, name, data, task, exact):
         if name.startswith("code:"):
             declared = declarations.registered()[name.removeprefix("code:")]
             response = self.turns.handle(declared, data, lambda stream, text, fields: self.logs.append(text))
@@ -121,7 +124,8 @@ class CodeDriver(SagaDriver):
         if declared.effect == "write":
             self.effects.append((data.get("what", name), data))
             self.keys.append(task.idempotency_key)
-        return call_step(declared, [], data, None, SimpleNamespace(idempotency_key=task.idempotency_key))
+        ctx = SimpleNamespace(idempotency_key=task.idempotency_key)
+        return step_result(declared, call_step(declared, [], data, None, ctx, exact=exact), exact=exact)
 
     def cancel(self, id=ROOT):
         return self.apply(c.Cancel(id, ""))

@@ -282,7 +282,7 @@ def test_mistakes_in_a_test_are_explained(workflows):
     explained(failure(workflows.run, get))
     explained(failure(workflows.run, get))
     explained(failure(workflows.run, get, n="one"))
-    explained(failure(workflows.run, get, n={1}))
+    explained(failure(workflows.run, get, n=1j))
     explained(failure(workflows.run, "missing.json"))
     explained(failure(workflows.run, 5))
     explained(failure(workflows.mock, len))

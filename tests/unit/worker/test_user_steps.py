@@ -7,7 +7,9 @@ import json
 import time
 from collections import OrderedDict, UserDict
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from dataclasses import dataclass
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from typing import Any, TypedDict
 
 import pytest
@@ -78,6 +80,32 @@ def attempt() -> FakeAttempt:
 def run(function: Any, inputs: list[Any], data: dict[str, Any] | None = None) -> Any:
     step = Step("it", "mine", data)
     return adapt(describe(function, name="mine")).run(step, inputs, RunState(), Services())
+
+
+class Size(enum.Enum):
+    LARGE = "L"
+
+
+@dataclass
+class Parcel:
+    size: Size
+    price: Decimal
+    day: date
+
+
+def test_arguments_and_results_are_converted_as_for_a_package_step(attempt):
+    def ship(parcel: Parcel, *, connection: str):
+        assert parcel == Parcel(Size.LARGE, Decimal("1.50"), date(2027, 3, 26))
+        return {1: parcel, "via": {connection}}
+
+    given = {"size": "L", "price": "1.50", "day": "2027-03-26"}
+    assert run(ship, [given | {"extra": 1.0}], {"connection": "air"}) == {
+        "1": given | {"price": 1.5},
+        "via": ["air"],
+    }
+    with pytest.raises(StepFailed, match=r"parcel\.day") as failure:
+        run(ship, [given | {"day": "soon"}], {"connection": "air"})
+    assert (failure.value.code, failure.value.in_doubt) == ("invalid_data", False)
 
 
 @pytest.mark.parametrize(
@@ -158,8 +186,8 @@ def test_what_a_function_returns_becomes_a_value_of_the_language(returned: Any, 
 @pytest.mark.parametrize(
     ("returned", "text"),
     [
-        ({"a": [0, {1}]}, transcribed("set", "a[1]")),
-        ({1: 2}, transcribed()),
+        ({"a": [0, object()]}, transcribed("object", "a[1]")),
+        ({1: 2, "1": 3}, transcribed()),
         (10**1000, transcribed("1000")),
         (datetime(2026, 1, 1), transcribed("datetime")),  # noqa: DTZ001
         (["\udc80"], transcribed("[0]")),
