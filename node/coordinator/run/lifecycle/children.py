@@ -195,7 +195,7 @@ def _accept_child(
     if full:
         return "limit_exceeded", full, True
     if definition.plan.key is not None:
-        keys = keys or compute_keys_or_shared(expressions, context, x.tenant, child_id)
+        keys = keys or compute_keys_or_shared(expressions, context, x.tenant, child_id, level=state.level)
     business_key = definition.program.business_key_in(keys)
     if definition.plan.key is not None and not business_key:
         return (
