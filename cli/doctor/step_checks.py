@@ -8,6 +8,7 @@ from typing import Any, Final
 from cli.cluster.member_output import limits_lines, reserved_text
 from cli.doctor.findings import HealthFinding
 from cli.ui.output import abbreviate_list, one_line
+from node.language.packages.descriptions import deploy_command
 from thaiyyal.api.cluster import Member
 from thaiyyal.api.integrations.packages import Package
 
@@ -67,6 +68,9 @@ def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
         f"{pin} is not on {abbreviate_list(nodes)}: {reason}" for (pin, reason), nodes in lacking.items()
     ]
     advice = "Those nodes do not run its steps. `thaiyyal-node integrations show NAME` shows the status on each node."
+    commands = {f"`{each}`" for pin, reason in lacking if (each := deploy_command(pin)) and each in reason}
+    if commands:
+        advice += f" Run {' and '.join(sorted(commands))} again to add the missing wheels to every version."
     return [HealthFinding("packages", "warn", "; ".join(texts[:5]), advice)]
 
 

@@ -6,13 +6,16 @@ import asyncio
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from cli.integrations.package_upload import add_integration
 from cli.project import steps_package
+from cli.project.dependencies import Dependencies
 from cli.project.files import ProjectFiles
+from cli.project.missing_wheels import plan_missing_wheels
 from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage
 from cli.ui.output import abbreviate_list
@@ -47,6 +50,7 @@ class ProjectPackages(WorkflowValidator):
         super().__init__(client)
         self.items: list[ResourceItem] = []
         self.cleanup: list[ResourceItem] = []
+        self.notes: list[str] = []
         self._files = files
         self._prunes = prunes
         self._own_name = steps_package.package_name(files.config.name) if files.is_project else ""
@@ -54,6 +58,7 @@ class ProjectPackages(WorkflowValidator):
         self._stored: Sequence[Package] = ()
         self._planned: dict[str, PackageDescription] = {}  # by the title of the item that adds it
         self._descriptions: dict[str, PackageDescription] = {}  # a cache for stored packages, by pin
+        self._reused: dict[str, str] = {}  # the stored version that has the files' code, by package name
         self._code: dict[str, PackageDescription] = {}  # the packages of the code workflows, by name
 
     async def plan(self, owned: Collection[str] = ()) -> None:
@@ -72,12 +77,13 @@ class ProjectPackages(WorkflowValidator):
             },
         }
         codes = [files.steps] if files.steps and files.config.name else files.scripts
-        if codes or files.config.integrations or any(used.values()):
+        if codes or owned or files.config.integrations or any(used.values()):
             self._stored = await self.client.packages.list()
         if codes == [files.steps] and codes[0].package not in owned:
             codes = [await self._under_earlier_name(codes[0], owned)]
         steps = [item for code in codes for item in await self._plan_code(code)]
         self._plan_integrations(used)
+        await self._plan_wheels(codes, owned)
         self.items += steps
         for id, file in files.workflows.files.items():
             if file.package in self._code:
@@ -186,6 +192,7 @@ class ProjectPackages(WorkflowValidator):
             return []
         self._own_version = version if code.package == self._own_name else ""
         if current is not None:
+            self._reused[code.package] = version
             return [item]
         if kind == "code":  # An unrelated file may have the same name.
             stored = [each for each in stored if not described.workflows.keys().isdisjoint(each.workflows)]
@@ -206,6 +213,21 @@ class ProjectPackages(WorkflowValidator):
                 ResourceItem(f"old {kind}", code.package, item.location, "surplus", send, changes)
             )
         return [item]
+
+    async def _plan_wheels(self, codes: Sequence[CodePackage], owned: Collection[str]) -> None:
+        """Plan the missing wheels of the code and the bundled integrations. They go first, since executions wait."""
+        root = self._files.project.root
+        origins: dict[str, tuple[Path, Dependencies | None]] = dict.fromkeys(owned, (root, Dependencies()))
+        origins |= {bundled.integrations()[item.name].package: (root, None) for item in self.items}
+        origins |= {
+            code.package: (root if self._files.is_project else code.location.parent, code.dependencies)
+            for code in codes
+        }
+        for name, (folder, dependencies) in origins.items():
+            stored, current = [each for each in self._stored if each.name == name], self._reused.get(name, "")
+            self.items[:0] = await plan_missing_wheels(
+                self.client, stored, folder, dependencies, current, self.notes
+            )
 
     async def _reusable_version(self, steps: CodePackage, stored: Sequence[Package]) -> Package | None:
         """Return the stored version with this content, if it is the newest or the live workflows still pin it.

@@ -86,6 +86,7 @@ class _ProjectPlanner:
         await packages.plan(self._owners.own("steps"))
         await self._find_missing_secrets()
         plan.before += packages.items
+        plan.notes += packages.notes
         await self._plan_connections(options)
         await self._plan_calendars()
         is_project = self._files.is_project

@@ -53,6 +53,7 @@ async def sync_files(client: Client, files: ProjectFiles) -> list[str]:
             problems.append(error.detail if isinstance(error, ApiError) else f"{item.title}: {error.message}")
             applier.blocked.add(item.title)
     await applier.record_owner(plan, options)
+    problems += applier.failures
     problems += [describe_missing_secret(*each) for each in plan.missing_secrets.items()]
     return [*changes, *(ProblemLine(one_line(each)) for each in problems)]
 

@@ -26,11 +26,13 @@ from thaiyyal.client import ApiError, ApprovalRequired, Client, Workflow
 class PlanApplier:
     """Applies a plan and records the result of each item. `report` gets one line for each change.
 
-    `blocked` has the titles of the items that wait for approval, and of those that depend on them.
+    `blocked` has the titles of the items that wait for approval, and of those that depend on them. `failures` has
+    the errors that did not stop the other items.
     """
 
     def __init__(self, client: Client, *, hold: bool, reason: str, report: Callable[[str], None]) -> None:
         self.blocked: set[str] = set()
+        self.failures: list[str] = []
         self._client = client
         self._hold = hold
         self._reason = reason
@@ -114,7 +116,9 @@ class PlanApplier:
         assert item.send is not None
         for line in await item.send():
             self._report(one_line(line))
-        self._results[item.title] = {"result": "deleted" if item.state == "surplus" else "applied"}
+        self.failures += item.failures
+        result = "not_done" if item.failures else "deleted" if item.state == "surplus" else "applied"
+        self._results[item.title] = {"result": result}
 
     async def _register(self, item: FolderSyncItem) -> None:
         file, seen = item.file, item.registered

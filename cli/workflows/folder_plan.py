@@ -125,6 +125,7 @@ class ResourceItem:
     needs: set[str] = field(default_factory=set)
     is_forced: bool = False
     replaces: str = ""  # the title of the item to delete first
+    failures: list[str] = field(default_factory=list)  # added by `send`, and reported after all other items
 
     @property
     def resource(self) -> tuple[str, str] | None:

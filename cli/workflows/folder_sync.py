@@ -371,8 +371,10 @@ def apply_plan(
             if as_json:
                 output.add(_plan_object(plan, applier.result_of, is_project=is_project))
         _print_missing_secrets(plan)
+        failures.extend(applier.failures)
         return bool(applier.blocked)
 
+    failures: list[str] = []
     output = _TenantOutput(tenants, as_json=as_json)
     if output.has_several:  # An obstacle in one tenant must stop the command before it changes another.
         require_strong_reads()
@@ -386,6 +388,8 @@ def apply_plan(
         )
     with output:
         waits = [call_node(addresses, plan_and_apply, tenant=tenant) for tenant in output]
+    if failures:
+        raise exits.Stop("\n".join(map(one_line, dict.fromkeys(failures))), exits.NOT_OK)
     if any(waits):
         raise SystemExit(exits.WAITS)
 

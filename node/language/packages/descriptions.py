@@ -11,6 +11,7 @@ of an object, whose properties may have these keywords:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import Any, Final, Literal, Protocol
 
@@ -103,6 +104,13 @@ class PackageContents(Protocol):
 def has_private_steps(package: PackageContents) -> bool:
     """Return whether the package is a deployed file, whose steps are visible only to the workflows that pin it."""
     return bool(package.workflows) and package.name.startswith(DEPLOYED_PREFIX)
+
+
+def deploy_command(package: str) -> str:
+    """Return the command that deploys a package, given by its name or pin, or "" if it is an integration."""
+    if package.startswith(DEPLOYED_PREFIX):
+        return "thaiyyal-node deploy FILE"
+    return "thaiyyal-node apply" if re.match(r"project(-|==|$)", package) else ""
 
 
 def shared_names(package: PackageContents, kind: str) -> set[str]:

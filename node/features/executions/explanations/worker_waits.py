@@ -17,6 +17,7 @@ from node.features.executions.explanations.wording import (
     format_command,
     format_count,
 )
+from node.language.packages.descriptions import deploy_command
 from node.language.policies.placement import describe_placement, format_start_options, to_policy_fields
 from node.worker.messages import WAITING_FOR_HOST_SLOT
 
@@ -228,9 +229,10 @@ def _explain_no_package(position: AttemptQueuePosition, requirements: str) -> Un
     )
     lacking = dict(sorted(position.without_package.items())[:100])
     detail: dict[str, object] = {"queue": position.queue, "package": position.package, "lacking": lacking}
-    return UnschedulableReason(
-        "no_package", text, format_command("integrations show", position.package), detail
-    )
+    change = deploy_command(position.package)
+    if not change or not any(change in reason for reason in lacking.values()):  # It adds only missing wheels.
+        change = format_command("integrations show", position.package)
+    return UnschedulableReason("no_package", text, change, detail)
 
 
 def _format_node_reasons(lacks: dict[str, str]) -> str:

@@ -77,7 +77,7 @@ class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/packages`.
 
     `name` selects the package if several wheels define steps. `partial` adds the package even if some nodes have no
-    compatible build.
+    compatible build. If `name` is the `NAME==VERSION` of a stored version, `wheels` are more wheels of its libraries.
     """
 
     wheels: Annotated[list[WheelSent], Meta(min_length=1, max_length=wheels_max)]

@@ -19,7 +19,7 @@ from node.coordinator.interface.scheduling import UNPACKING
 from node.errors import ThaiyyalError
 from node.features.integrations.packages.folders import PackageFolders, PackageNotUnpacked
 from node.features.integrations.packages.machines import own_machine
-from node.language.packages.descriptions import PackageDescription
+from node.language.packages.descriptions import PackageDescription, deploy_command
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
@@ -156,7 +156,9 @@ def _own_wheels(row: StoredPackage) -> list[Wheel]:
     try:
         return select_wheels(row.described.name, row.wheels, own_machine())
     except NoCompatibleBuild as error:
-        advice = "to add wheels for this node, run `thaiyyal-node integrations add` for the same version while it is up"
+        command = deploy_command(row.described.name)
+        remedy = f"`{command}` again" if command else "`thaiyyal-node integrations add` for the same version"
+        advice = f"to add wheels for this node, run {remedy} while it is up"
         raise PackageNotUnpacked(f"{error.message}; {advice}") from None
 
 

@@ -19,6 +19,7 @@ from node.coordinator.interface.scheduling import is_python
 from node.coordinator.interface.tables import encode
 from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
 from node.feature_levels import LEVEL_0_23
+from node.features.integrations.packages.added_wheels import new_wheels
 from node.features.integrations.packages.folders import PackageNotUnpacked
 from node.features.integrations.packages.machines import ClusterMachines, own_machine
 from node.features.integrations.packages.queries import AddPackageMutation
@@ -52,6 +53,9 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
     Raises `RequestInvalid`, `TooLarge`, `Conflict`, `StorageFull` or `Unavailable`.
     """
     read = await _read_uploads(service, body.wheels)
+    if body.name and "==" in body.name:
+        await _add_wheels(call, service, body.name, [each.wheel for each in read])
+        return body.name, False
     own = find_package_wheel(read, body.name)
     await service.node.catalog.refresh()
     existing = service.node.catalog.rows.get(f"{own.name}=={own.version}")
@@ -82,6 +86,20 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
         raise
     await call.server.routing.update_shared_data(with_payloads=True)
     return described.pin, existing is None
+
+
+async def _add_wheels(call: Call, service: PackageService, pin: str, uploaded: Sequence[Wheel]) -> None:
+    """Add libraries' wheels to a stored version. The machines that still lack some are skipped."""
+    await service.node.catalog.refresh()
+    existing = await service.node.catalog.row(pin)
+    own = next(each for each in existing.wheels if each.name == existing.described.name)
+    added, machines = await new_wheels(service, existing, uploaded), await service.machines()
+    wheels = await asyncio.to_thread(wheels_for_machines, own, existing.wheels, added, machines, needed=set())
+    row = replace(existing, wheels=wheels, revision=hashlib.sha256(encode(wheels)).hexdigest())
+    _check_size(row)
+    await call.call_leader(AddPackageMutation(row, existing.revision))
+    await service.node.catalog.refresh()
+    await call.server.routing.update_shared_data(with_payloads=True)
 
 
 def wheels_for_machines(

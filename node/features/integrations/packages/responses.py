@@ -59,6 +59,8 @@ class PackageWheel(Struct, frozen=True):
     license: str
     size: Annotated[Count, JsonName("bytes")]
     machines: Sequence[str]
+    requires: Annotated[Sequence[str], Doc("The requirements in its metadata.")]
+    requires_python: str
 
 
 class PackageDependent(Struct, frozen=True):

@@ -27,7 +27,13 @@ _PARSE_LOCK: Final = threading.Lock()
 
 
 class NoCompatibleBuild(ThaiyyalError):
-    """The wheels cannot satisfy the package's requirements on a machine."""
+    """The wheels cannot satisfy the package's requirements on a machine.
+
+    `requirement` is the first one without a fitting wheel, and `required_by` names the wheel that has it.
+    """
+
+    requirement: Requirement | None = None
+    required_by = ""
 
 
 def select_wheels(name: str, wheels: Sequence[Wheel], machine: MachineKind) -> list[Wheel]:
@@ -65,22 +71,25 @@ def _follow_requirements(
         candidates = (
             [chosen[library]] if library in chosen else [each for each in wheels if each.name == library]
         )
-        allowed = [
-            each for each in candidates if requirement.specifier.contains(each.version, prereleases=True)
-        ]
-        if not allowed:
-            has = (
-                f"but the wheels have {candidates[0].version}"
-                if candidates
-                else "which is not among the wheels"
-            )
-            raise NoCompatibleBuild(f"{required_by} needs {library}{requirement.specifier}, {has}")
-        wheel = chosen[library] = _best(allowed, machine, preferred_machine)
+        try:
+            allowed = _allowed(candidates, requirement, required_by)
+            wheel = chosen[library] = _best(allowed, machine, preferred_machine)
+        except NoCompatibleBuild as error:
+            error.requirement, error.required_by = requirement, required_by
+            raise
         for extra in ("", *sorted(requirement.extras)):
             if (library, extra) not in followed:
                 followed.add((library, extra))
                 waiting += [(each, library) for each in _required(wheel, machine, extra)]
     return list(chosen.values())
+
+
+def _allowed(wheels: list[Wheel], requirement: Requirement, required_by: str) -> list[Wheel]:
+    if allowed := [each for each in wheels if requirement.specifier.contains(each.version, prereleases=True)]:
+        return allowed
+    has = f"but the wheels have {wheels[0].version}" if wheels else "which is not among the wheels"
+    library = canonicalize_name(requirement.name)
+    raise NoCompatibleBuild(f"{required_by} needs {library}{requirement.specifier}, {has}")
 
 
 def _best(wheels: list[Wheel], machine: MachineKind, preferred_machine: str) -> Wheel:
