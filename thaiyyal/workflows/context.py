@@ -254,8 +254,23 @@ class WorkflowContext:
         )
 
     async def _signal(self, call: _Prepared, hint: Any) -> Any:
-        payload = (await self._run.call(*call))["payload"]
-        return payload if hint is None else self._load(call, payload, hint, is_checked=self._run.version > 1)
+        """Return the next payload that has the type. The node refuses the others, unless it cannot tell."""
+        site, arguments, location = call
+        while True:
+            payload = (await self._run.call(*call))["payload"]
+            try:
+                return (
+                    payload
+                    if hint is None
+                    else self._load(call, payload, hint, is_checked=self._run.version > 1)
+                )
+            except Exception as error:  # A validator can raise anything.
+                if self._run.version < 2:
+                    raise
+                reason = error.__context__ if isinstance(error.__context__, ConversionError) else repr(error)
+                text = f"{location}: signal {arguments['name']} was rejected, and the function waits again: {reason}"
+                self._run.report_log("stderr", text, {})
+            call = site, {**arguments, "follows_rejected_signal": True}, location
 
     async def _decision(self, call: _Prepared) -> Decision:
         result = await self._run.call(*call)

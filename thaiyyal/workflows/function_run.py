@@ -20,6 +20,7 @@ from typing import Any, Final, NoReturn
 
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.arrivals import set_aside_bad_starts
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -354,6 +355,7 @@ class FunctionRun:
         """Run the function. Its remaining tasks are then cancelled and awaited, as in `asyncio.run`."""
         error: BaseException | None = None
         try:
+            set_aside_bad_starts(self)
             inputs = self.generated.load_inputs(self.declared.function, self.inputs)
             coroutine = self.declared.function(ctx, **inputs)
             self.frame = getattr(coroutine, "cr_frame", None)
