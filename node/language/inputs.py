@@ -10,9 +10,10 @@ from typing import Any, Final
 
 import msgspec
 
-from node.language.datetimes import is_date_time
+from node.language.datetimes import is_date_time, without_zone_name
 from node.language.definition import Definition, InputSpec, LoadError, ValidationIssue
 from node.language.input_names import misspelled_inputs
+from node.language.v2.steps.code import function_version, is_code_step
 from node.language.values import Bytes, Value, from_json, json_form, with_floats
 
 inputs_max: Final = 1000
@@ -197,6 +198,11 @@ def describe_mismatch(spec: InputSpec, value: Value) -> str:
     return f"{'must hold only' if spec.type == 'array' else 'must be one of'} {named}{more}"
 
 
+def in_declared_format(spec: InputSpec, value: Value) -> Value:
+    """Return an input without the zone name that the Python client adds to a `datetime`."""
+    return without_zone_name(value) if spec.format == "datetime" and type(value) is str else value
+
+
 def _is_date(text: str) -> bool:
     return len(text) == len("2026-01-31") and is_date_time(f"{text}T00:00:00Z")
 
@@ -228,6 +234,12 @@ def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[s
         raise InputsInvalid([ValidationIssue("inputs", text)]) from None
 
 
+def _restores_zones(definition: Definition) -> bool:
+    return any(
+        is_code_step(step, definition.level) and function_version(step) > 1 for step in definition.steps
+    )
+
+
 def bind_inputs(
     definition: Definition,
     given: Mapping[str, Value] | None,
@@ -252,8 +264,11 @@ def bind_inputs(
                 continue
             if value is None and spec.has_default and spec.default is None:
                 continue  # Workers receive a null default as an explicit value.
-            if mismatch := describe_mismatch(spec, value):
+            declared = in_declared_format(spec, value)
+            if mismatch := describe_mismatch(spec, declared):
                 problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} {mismatch}"))
+            elif declared is not value and not _restores_zones(definition):
+                bound[spec.name] = declared
         elif spec.has_default:
             bound[spec.name] = spec.default
         elif spec.required and all(each.path != f"inputs.{spec.name}" for each in problems):

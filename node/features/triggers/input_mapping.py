@@ -22,7 +22,7 @@ from node.features.triggers.deliveries.redaction import redact_request
 from node.language import codec
 from node.language.definition import InputSpec, ValidationIssue
 from node.language.input_names import REQUEST_INPUT, misspelled_inputs
-from node.language.inputs import describe_mismatch, kind_of
+from node.language.inputs import describe_mismatch, in_declared_format, kind_of
 from node.language.messages import WorkflowClassification
 from node.language.spelling import ANY_ENDING
 from node.language.steps.json_text import decode_whole
@@ -239,7 +239,7 @@ def find_mapping_problems(
         if name in mapping:
             is_null_default = mapping[name] is None and spec.has_default and spec.default is None
             is_fixed = not is_null_default and compile_template(mapping[name]) is None
-            if is_fixed and (mismatch := describe_mismatch(spec, mapping[name])):
+            if is_fixed and (mismatch := describe_mismatch(spec, in_declared_format(spec, mapping[name]))):
                 yield ValidationIssue(path, f"input {name!r} {mismatch}")
         elif spec.required and not (spec.has_default or fills or any(each.path == path for each in typos)):
             example = f', such as "{{{{ request.body.{name} }}}}"' if definition.webhook is not None else ""
