@@ -35,8 +35,9 @@ from thaiyyal._transport.liveness import HostLivenessMonitor
 from thaiyyal._transport.login_store import StoredLogin, lock_login_store, parse_login, save_login
 from thaiyyal._transport.pending import PendingRequest, PendingRequests
 from thaiyyal._transport.residency import OUTSIDE_REGION, TenantRegion
+from thaiyyal._transport.values import as_json
 from thaiyyal.errors import ApiError, ApprovalRequired, ClientError, NotRecorded, Unreachable, Untrusted
-from thaiyyal.files import File, from_json, to_json
+from thaiyyal.files import File, from_json
 
 log = logging.getLogger("thaiyyal.connection")
 
@@ -964,13 +965,13 @@ def _encode_json(body: Any) -> bytes:
     A lone surrogate from truncated text is sent as an escape. Undecodable bytes from arguments or file names (surrogate
     escapes) raise `UnicodeEncodeError`.
     """
-    text = to_json(body)
+    text = as_json(body)
     try:
         return text.encode()
     except UnicodeEncodeError:
         if re.search("[\udc80-\udcff]", text):
             raise
-        return to_json(body, ascii_only=True).encode()
+        return as_json(body, ascii_only=True).encode()
 
 
 def _login_expired_error(login: StoredLogin, reason: str = "") -> ApiError:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.values import as_data
 from thaiyyal.files import File
 
 FILES_INLINE_MAX: Final = 1024 * 1024
@@ -22,7 +23,7 @@ async def upload_if_large(
     """Return a value for a request, after uploading it or its files if it is large.
 
     Each uploaded part is replaced by `{"$payload": …}`, and the cluster retains it for a day. `known` caches uploads by
-    object identity, so the values must live as long as the cache.
+    object identity.
     """
     return await _InlineBudget(connection, known).value(value)
 
@@ -34,7 +35,7 @@ async def upload_large_fields(
     if not isinstance(fields, Mapping):
         return fields
     budget = _InlineBudget(connection, known)
-    return {name: await budget.value(value) for name, value in fields.items()}
+    return {name: await budget.value(value, name) for name, value in fields.items()}
 
 
 class _InlineBudget:
@@ -45,8 +46,10 @@ class _InlineBudget:
         self._uploaded = {} if known is None else known
         self._files = self._rest = 0
 
-    async def value(self, value: Any) -> Any:
-        files, rest = _estimate_sizes(value)
+    async def value(self, value: Any, name: str = "") -> Any:
+        if (sizes := _sizes_if_plain(value)) is None:
+            sizes = _estimate_sizes(value := as_data(value, name))
+        files, rest = sizes
         if self._files + files <= FILES_INLINE_MAX and self._rest + rest <= REST_INLINE_MAX:
             self._files += files
             self._rest += rest
@@ -69,8 +72,9 @@ class _InlineBudget:
     async def _reference_for(self, value: Any) -> Any:
         found = self._uploaded.get(id(value))
         if found is None:
-            found = self._uploaded[id(value)] = await self._upload(value)
-        return found
+            # The entry retains the value, so that no other value can get its identity.
+            found = self._uploaded[id(value)] = value, await self._upload(value)
+        return found[1]
 
     async def _upload(self, value: Any) -> dict[str, str]:
         query: dict[str, str] = {}
@@ -83,8 +87,15 @@ class _InlineBudget:
         return {"$payload": response["payload"]}
 
 
+def _sizes_if_plain(value: Any) -> tuple[int, int] | None:
+    try:
+        return _estimate_sizes(value)
+    except (TypeError, RecursionError):
+        return None
+
+
 def _estimate_sizes(value: Any) -> tuple[int, int]:
-    """Return the bytes of the files in a value, and an estimate of its other bytes."""
+    """Return the bytes of the files in a value, and an estimate of its other bytes. Raises `TypeError` unless plain."""
     if isinstance(value, str):
         return 0, len(value) if value.isascii() else len(value.encode("utf-8", "surrogatepass"))
     if isinstance(value, bytes | bytearray | memoryview):
@@ -93,8 +104,10 @@ def _estimate_sizes(value: Any) -> tuple[int, int]:
         sizes = [_estimate_sizes(part) for pair in value.items() for part in pair]
     elif isinstance(value, list | tuple):
         sizes = list(map(_estimate_sizes, value))
-    else:
+    elif value is None or isinstance(value, int) or (isinstance(value, float) and value - value == 0):
         return 0, 9
+    else:
+        raise TypeError
     return sum(files for files, _ in sizes), sum(rest for _, rest in sizes) + 5
 
 

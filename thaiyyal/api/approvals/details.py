@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Final
 
 from thaiyyal._aliases import RenamedField
@@ -65,7 +66,10 @@ class ApprovalDetails:
         """Build the signal payload for a response. The node validates it."""
         is_yes_or_no = self.choices is None and choice in DEFAULT_CHOICES
         return {
-            **(fields or {}),
+            **{  # A form takes no zone name.
+                name: each.isoformat() if isinstance(each, datetime) else each
+                for name, each in (fields or {}).items()
+            },
             **({"approved": choice == "approved"} if is_yes_or_no else {"choice": choice}),
         }
 

@@ -88,12 +88,10 @@ class StartBatch:
         request_wait_s = min(wait_s, slice_s) if len(self._bodies) <= batch_starts_max else 0.0
         found: list[Execution | ApiError] = []
         files: dict[int, Any] = {}
-        for first in range(0, len(self._bodies), batch_starts_max):
-            bodies = [
-                await self._upload_large_inputs(body, files)
-                for body in self._bodies[first : first + batch_starts_max]
-            ]
-            found += await self._start(bodies, request_wait_s)
+        # A value that cannot be sent is refused before any execution has started.
+        bodies = [await self._upload_large_inputs(body, files) for body in self._bodies]
+        for first in range(0, len(bodies), batch_starts_max):
+            found += await self._start(bodies[first : first + batch_starts_max], request_wait_s)
         for position, result in enumerate(found):
             left_s = until - time.monotonic()
             if left_s <= 0:

@@ -28,9 +28,9 @@ from thaiyyal._transport.connection import (
     TransientFailure,
 )
 from thaiyyal._transport.payloads import upload_large_fields
+from thaiyyal._transport.values import as_json
 from thaiyyal.api.graphql.documents import Operation, clamp_wait_s, find_operation
 from thaiyyal.errors import ApiError, ApprovalRequired, ClientError
-from thaiyyal.files import to_json
 
 PATH: Final = "/v1/graphql"
 IDEMPOTENT_MUTATIONS: Final = frozenset(
@@ -164,7 +164,7 @@ class GraphQLCalls:
         query: dict[str, str] = {}
         body: dict[str, Any] | None = None
         if document is None:
-            query = {**document_fields, "variables": to_json(variables or {}, ascii_only=True)}
+            query = {**document_fields, "variables": as_json(variables or {}, ascii_only=True)}
         elif (parsed := find_operation(document, operation)) is not None and parsed.kind == "mutation":
             raise ValueError("this document is a mutation; use graphql() instead")
         else:
