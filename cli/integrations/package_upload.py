@@ -51,8 +51,8 @@ def add_package(
     """Add a package, given the arguments of `integrations add`. End the command if its wheels are unavailable."""
     import msgspec
 
-    from cli.integrations.project_wheels import ProjectCollector
-    from cli.integrations.uv_project import read_project
+    from cli.integrations.project_wheels import ProjectCollector, with_indexes_of
+    from cli.integrations.uv_project import has_uv_settings, read_project
     from node.features.integrations.packages.machines import MachineKind
     from node.features.integrations.sources.package_wheels import VersionNotBundled, WheelCollector
 
@@ -62,13 +62,16 @@ def add_package(
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         with using_index(Path(scratch), index_url, no_index) as index:
             try:
-                file = Path(source, "pyproject.toml")
-                project = read_project(file.parent, owner=file) if os.path.isfile(file) else None
-                collector = (
-                    ProjectCollector(source, index, project, folders=folders, lock=lock)
-                    if project and project.digest
-                    else WheelCollector(source, index, folders=folders, lock=lock, is_bundled=is_bundled)
-                )
+                if os.path.isfile(file := Path(source, "pyproject.toml")) and has_uv_settings(file):
+                    project = read_project(file.parent, owner=file)
+                    collector: WheelCollector = ProjectCollector(
+                        source, index, project, folders=folders, lock=lock
+                    )
+                else:
+                    indexes = with_indexes_of(None if os.path.isfile(file) else Path(), index)
+                    collector = WheelCollector(
+                        source, indexes, folders=folders, lock=lock, is_bundled=is_bundled
+                    )
                 stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
                 wheels = collector.wheels(
                     msgspec.convert(members["machines"], list[MachineKind]),

@@ -8,6 +8,7 @@ import re
 import tomllib
 import zipfile
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -25,6 +26,7 @@ from cli.integrations.uv_project import (
     UvProject,
     local_path,
     read_project,
+    table_at,
     without,
 )
 from node.features.integrations.packages.machines import MachineKind
@@ -35,17 +37,26 @@ from node.features.integrations.packages.wheel_selection import (
     select_wheels,
 )
 from node.features.integrations.sources.errors import WheelResolutionError, WheelsUnavailable
-from node.features.integrations.sources.package_index import PackageIndex, without_credentials
+from node.features.integrations.sources.package_index import PackageIndex
 from node.features.integrations.sources.package_wheels import WheelCollector
 from node.features.integrations.sources.repacking import repack
+from node.features.integrations.sources.uv_command import without_credentials
 
 
 def collector_for(source: str, index: PackageIndex, project: UvProject | Path | None) -> WheelCollector:
     """Return the collector for a project's own wheel, or for another package with the indexes of a project's folder."""
     if isinstance(project, UvProject):
         return ProjectCollector(source, index, project)
-    settings = read_project(project).settings if project else {}
-    return WheelCollector(source, replace(index, settings=settings), folders=(), lock=None)
+    return WheelCollector(source, with_indexes_of(project, index), folders=(), lock=None)
+
+
+def with_indexes_of(folder: Path | None, index: PackageIndex) -> PackageIndex:
+    """Add the indexes of the project in `folder`, for a package that is not its own. `--index-url` replaces them."""
+    if folder is None or index.url or not (settings := read_project(folder).settings):
+        return index
+    sources = settings.get("sources", {})
+    indexed = {name: listed for name, listed in sources.items() if all("index" in each for each in listed)}
+    return replace(index, settings=settings | {"sources": indexed})
 
 
 def wheels_of(
@@ -58,13 +69,17 @@ def wheels_of(
     project = replace(project, settings=without(project.settings, VERSION_RULES))
     with using_index(scratch) as index:
         index = replace(index, settings=project.settings)
-        packages = _resolve(index, project, requirements, machine, options=["--no-deps"])
+        packages = _packages_in(
+            index.compile(requirements, machine, "--no-deps", *_build_options(project)), machine
+        )
         entries = [_entry(each, index, machine) for each in packages]
         return index.fetch_with_uv(entries, machine, partial(_stored_requirements, {}))
 
 
 class ProjectCollector(WheelCollector):
     """Collects a project's own wheel, and the dependencies that its lock file or its settings select."""
+
+    _advice = "Check the requirements and the indexes. Each library needs a wheel for this machine and for every node"
 
     def __init__(
         self,
@@ -89,6 +104,9 @@ class ProjectCollector(WheelCollector):
             )
 
     def _wheels_for(self, machine: MachineKind, versions: dict[str, list[str]]) -> list[Path]:
+        with suppress(NoCompatibleBuild):  # The wheels of `--find-links` may be sufficient.
+            local = select_wheels(self.name, list(self._local), machine)
+            return [self._own_path if each == self._own else self._local[each] for each in local]
         pins = versions.setdefault(
             self._own.version, [f"{each.name}=={each.version}" for each in self._locked]
         )
@@ -105,7 +123,7 @@ class ProjectCollector(WheelCollector):
         for package in packages:
             entry = _entry(package, self._index, machine)
             is_remote = any("url" in each for each in entry.get("wheels", [entry.get("sdist", {})]))
-            if is_remote and entry["name"] not in self._project.settings.get("sources", ()):
+            if is_remote:
                 self._check_origin(entry["name"])
             entries[json.dumps(entry)] = entry
         if missing := {key: each for key, each in entries.items() if key not in self._fetched}:
@@ -122,7 +140,7 @@ class ProjectCollector(WheelCollector):
             raise WheelResolutionError(error.message) from None
 
     def _resolved_packages(self, machine: MachineKind, pins: Sequence[str]) -> list[Table]:
-        """Resolve the requirements. A library with a source gets that source even if it is needed only indirectly."""
+        """Resolve the requirements that apply to the machine."""
         self._index.note(f"resolving {self._requested} for {machine.name}")
         parsed = [
             each
@@ -132,16 +150,14 @@ class ProjectCollector(WheelCollector):
         for each in parsed:
             each.marker = None
         requirements = [str(each) for each in parsed if canonicalize_name(each.name) not in HOST_NAMES]
-        ignored = self._project.settings.get("sources", {}).keys() - {
-            canonicalize_name(each.name) for each in parsed
-        }
-        while requirements:
-            packages = _resolve(self._index, self._project, requirements, machine, pins, self._folders)
-            if not (indirect := ignored & {each["name"] for each in packages if "wheels" in each}):
-                return packages
-            requirements += sorted(indirect)
-            ignored -= indirect
-        return []
+        if not requirements:
+            return []
+        local = [each for each in self._local_constraints(machine) if each.split()[0] != self.name]
+        options = _build_options(self._project)
+        lock = self._index.compile(
+            requirements, machine, *options, constraints=local, preferred=pins, folders=self._folders
+        )
+        return _packages_in(lock, machine)
 
     def _locked_packages(self, machine: MachineKind) -> list[Table]:
         python = self._exported.get("requires-python", "")
@@ -152,12 +168,13 @@ class ProjectCollector(WheelCollector):
             )
         packages = [each for each in self._exported.get("packages", ()) if _applies(each, machine)]
         urls = {each.get("name"): each.get("url", "") for each in self._project.settings.get("index", ())}
+        urls |= dict(re.findall(r"(?<!\S)([\w.-]+)=(\S+)", os.environ.get("UV_INDEX", "")))
         for package in (each for each in packages if "index" in each):
             sources = self._project.settings.get("sources", {}).get(package["name"], ())
             wanted = [
                 _comparable(urls.get(each.get("index"), "")) for each in sources if _applies(each, machine)
             ]
-            if wanted and _comparable(package["index"]) not in wanted and not os.environ.get("UV_INDEX"):
+            if wanted and _comparable(package["index"]) not in wanted:
                 raise WheelsUnavailable(
                     f"{self._project.lock} takes {package['name']} from {_comparable(package['index'])}, although "
                     f"[tool.uv.sources] names another source. uv applies a source only to a direct dependency, so add "
@@ -190,20 +207,13 @@ class ProjectCollector(WheelCollector):
         return tomllib.loads(output.read_text("utf-8"))
 
 
-def _resolve(
-    index: PackageIndex,
-    project: UvProject,
-    requirements: Sequence[str],
-    machine: MachineKind,
-    pins: Sequence[str] = (),
-    folders: Sequence[Path] = (),
-    options: Sequence[str] = (),
-) -> list[Table]:
-    built = [f"--no-binary={each}" for each in project.built if not _is_wheel(project.settings, each)]
-    lock = index.compile(
-        machine, pins, folders, "pyproject.toml", *built, *options, requirements=requirements
-    )
+def _packages_in(lock: str, machine: MachineKind) -> list[Table]:
     return [each for each in tomllib.loads(lock).get("packages", ()) if _applies(each, machine)]
+
+
+def _build_options(project: UvProject) -> list[str]:
+    """Return the options that let uv build local and Git libraries, although it may take only wheels from an index."""
+    return [f"--no-binary={each}" for each in project.built if not _is_wheel(project.settings, each)]
 
 
 def _is_wheel(settings: Table, name: str) -> bool:
@@ -268,8 +278,8 @@ def _stored_requirements(settings: Table, package: str, text: str) -> list[str]:
             line
             for each in listed
             if isinstance(each, dict)
-            and canonicalize_name(each["package"]["name"]) == canonicalize_name(package)
-            for line in each["dependencies"]
+            and canonicalize_name(table_at(each, "package").get("name", "")) == canonicalize_name(package)
+            for line in each.get("dependencies", ())
         ]
         groups = (scoped, [each for each in listed if isinstance(each, str)])
         found = [

@@ -22,7 +22,7 @@ from packaging.utils import canonicalize_name
 from node.disk import sha256_of
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 from node.features.integrations.sources.errors import SourceUnusable
-from node.features.integrations.sources.package_index import without_credentials
+from node.features.integrations.sources.uv_command import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
 
 Table = dict[str, Any]
@@ -40,7 +40,14 @@ _UNUSED: Final = (
         "environments",
         "required-environments",
     ),
-    *("dev-dependencies", "default-groups", "dependency-groups", "cache-keys"),
+    *(
+        "dev-dependencies",
+        "default-groups",
+        "dependency-groups",
+        "cache-keys",
+        "required-version",
+        "no-cache",
+    ),
 )
 _PATH_KEYS: Final = ("path", "url", "find-links", "index-url", "extra-index-url", "cache-dir")
 _BUILD_FOLDERS: Final = ("build", "dist", "target")
@@ -106,6 +113,12 @@ def read_project(
     digest = hashlib.sha256(text.encode()).hexdigest() if content else ""
     locked = owner.absolute() if owner and lock else None
     return UvProject(digest, settings, locked, lock, tuple(files), tuple(sorted(built)))
+
+
+def has_uv_settings(pyproject: Path) -> bool:
+    """Return whether a project has settings, a lock file or a URL that decides where a dependency comes from."""
+    listed = table_at(read_toml(pyproject), "project").get("dependencies", ())
+    return "@" in str(listed) or bool(read_project(pyproject.parent, owner=pyproject).digest)
 
 
 def read_toml(path: Path, text: str | None = None) -> Table:
@@ -221,7 +234,7 @@ def _add_indexes(settings: Table, indexes: Sequence[Table]) -> None:
         if (
             all(each.get("name") != index["name"] for each in known)
             if "name" in index
-            else not index.get("explicit")
+            else index.get("default") or not index.get("explicit")
         ):
             known.append(index)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -24,7 +25,7 @@ from cli.integrations.uv_project import (
 from cli.project.python_files import SourceFiles, StepsInvalid, read_file
 from node.features.integrations.packages.wheel_selection import parse_requirement
 from node.features.integrations.sources.errors import SourceUnusable
-from node.features.integrations.sources.package_index import without_credentials
+from node.features.integrations.sources.uv_command import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
 
 _INLINE_BLOCK: Final = re.compile(r"^# /// script[ \t]*\n((?:#.*\n)*?)# ///[ \t]*$", re.MULTILINE)
@@ -109,7 +110,9 @@ def _read(sources: SourceFiles, folders: Sequence[Path]) -> Dependencies:
     for path in filter(os.path.isfile, candidates) if sources.imports_libraries else ():
         if path.suffix == ".txt":
             settings = []
-            return _checked(list(_requirement_lines(path, settings)), path, settings)
+            declared = list(_requirement_lines(path, settings))
+            _search_pypi_last([index for _, table in settings for index in table.get("index", ())])
+            return _checked(declared, path, settings)
         text = _read_text(path)
         if "dependencies" in (project := table_at(read_toml(path, text), "project")):
             return _checked(_listed_in(path, text, project), path, [])
@@ -118,7 +121,7 @@ def _read(sources: SourceFiles, folders: Sequence[Path]) -> Dependencies:
 
 def _checked(declared: Sequence[tuple[str, str]], file: Path, settings: list[Declaration]) -> Dependencies:
     """Validate pairs of a location and a requirement. A requirement's URL becomes a source in the settings."""
-    requirements = set()
+    requirements, sources = set(), defaultdict(list)
     for location, text in declared:
         try:
             requirement = parse_requirement(text)
@@ -132,9 +135,10 @@ def _checked(declared: Sequence[tuple[str, str]], file: Path, settings: list[Dec
             source = _source_at(requirement.url) | (
                 {"marker": str(requirement.marker)} if requirement.marker else {}
             )
-            settings.append(Declaration(file, {"sources": {requirement.name: source}}))
+            sources[canonicalize_name(requirement.name)].append(source)
             requirement.url = None
         requirements.add(str(requirement))
+    settings += [Declaration(file, {"sources": sources})] if sources else []
     return Dependencies(tuple(sorted(requirements)), file, read_project(file.parent, settings, file))
 
 
@@ -187,8 +191,10 @@ def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tupl
             case "--constraint":
                 lines = [each for _, each in _requirement_lines(path.parent / value, settings)]
                 table.setdefault("constraint-dependencies", []).extend(lines)
-            case "--index-url" | "--extra-index-url" as name:
-                table.setdefault("index", []).append({"url": value, "default": name == "--index-url"})
+            case "--index-url":
+                table.setdefault("index", []).append({"url": value, "default": True})
+            case "--extra-index-url":
+                table.setdefault("index", []).append({"url": value})
             case "--find-links":
                 table.setdefault("find-links", []).append(value)
             case "--no-index":
@@ -199,6 +205,13 @@ def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tupl
                 raise StepsInvalid(
                     f"{path}:{number}: {option} is not supported here; put uv's setting in a uv.toml"
                 )
+
+
+def _search_pypi_last(indexes: Sequence[Table]) -> None:
+    """Make PyPI the default index if it is listed. uv would search an extra index before a private `--index-url`."""
+    if public := [each for each in indexes if each["url"].startswith("https://pypi.org/")]:
+        for each in indexes:
+            each["default"] = each is public[0]
 
 
 def _named(text: str, folder: Path) -> str:

@@ -61,7 +61,7 @@ def test_the_node_starts_processes_through_one_launcher() -> None:
         "node/helper_process.py",
         # These block on other programs: git, uv, and the commands that the operator configured.
         "node/build.py",
-        "node/features/integrations/sources/package_index.py",
+        "node/features/integrations/sources/uv_command.py",
         "node/features/secrets/command_store.py",
         "node/identity/master_keys.py",
         # These scripts run with only the standard library.

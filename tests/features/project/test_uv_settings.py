@@ -18,7 +18,8 @@ from cli.integrations.project_wheels import ProjectCollector, collector_for, whe
 from cli.project.python_files import StepsInvalid
 from cli.project.scripts import script_packages
 from cli.project.steps_package import CodePackage, build_wheel, local_libraries
-from node.features.integrations.sources.package_index import PackageIndex, without_credentials
+from node.features.integrations.sources.package_index import PackageIndex
+from node.features.integrations.sources.uv_command import without_credentials
 from tests.features.integrations.packages.test_wheels import NEW, OLD
 from tests.features.project.test_apply import write
 from tests.support.samples.wheels import make_wheel
@@ -315,6 +316,14 @@ def test_credentials_in_a_url_are_used_and_never_uploaded(indexes, tmp_path, kin
     assert (b"private 1.0" in content, PASSWORD.encode() in content) == (True, False)
 
 
+def test_pypi_is_searched_after_the_other_indexes_of_a_requirements_file(indexes) -> None:
+    save(
+        indexes,
+        {"shop.py": CODE, "requirements.txt": "-i URL\n--extra-index-url https://pypi.org/simple\nacme"},
+    )
+    assert [each["default"] for each in code().dependencies.project.settings["index"]] == [False, True]
+
+
 def test_each_platform_gets_its_private_wheel(indexes, tmp_path) -> None:
     save(indexes, {"shop.py": CODE, "pyproject.toml": (PROJECT + PINNED).replace("acme", "fast")})
     uv("lock")
@@ -345,3 +354,22 @@ def test_an_integration_by_name_is_downloaded_with_the_credential_variables(
         [OLD], stored_pins={}, partial=False
     )
     assert [b"private 1.0" in content_of(each) for each in wheels] == [True, True]
+
+
+def test_an_integration_by_name_uses_the_indexes_of_the_project(indexes, tmp_path) -> None:
+    save(indexes, {"pyproject.toml": PROJECT + PINNED})
+    wheels = collector_for("wrapper", PackageIndex(tmp_path), Path()).wheels(
+        [OLD], stored_pins={}, partial=False
+    )
+    assert sorted(each.name.split("-")[:2] for each in wheels) == [["acme", "1.0"], ["wrapper", "1.0"]]
+
+
+def test_a_local_wheel_takes_precedence_in_a_source_folder_with_settings(indexes, tmp_path) -> None:
+    points = '[project.entry-points."thaiyyal.steps"]\nshop = "shop"\n'
+    settings = PROJECT.replace("acme", "wrapper") + points + BACKEND + PINNED
+    save(indexes, {"shop.py": CODE, "src/shop/__init__.py": "", "pyproject.toml": settings})
+    local = make_wheel(tmp_path / "wheels", "acme", version="0.5", has_steps=False)
+    collector = ProjectCollector(
+        "./", PackageIndex(tmp_path), code().dependencies.project, folders=[local.parent]
+    )
+    assert local.name in [each.name for each in collector.wheels([OLD], stored_pins={}, partial=False)]

@@ -8,6 +8,7 @@ bundled.py          the catalog of the bundled integrations
 bundled_wheels.py   builds their wheels
 package_wheels.py   finds the wheels for each platform in the cluster
 package_index.py    builds, resolves and downloads wheels
+uv_command.py       runs uv with the settings of a project and of this machine
 repacking.py        zips the wheels that uv has unpacked
 index_settings.py   reads the index settings of pip and uv
 errors.py           the errors of these modules

@@ -42,6 +42,8 @@ class VersionNotBundled(WheelsUnavailable):
 class WheelCollector:
     """Collects the wheels of one package. Methods raise `RequestInvalid`, such as `WheelsUnavailable`, or `OSError`."""
 
+    _advice = "Check the name and index. Nodes build nothing, so pass missing wheels with --find-links"
+
     def __init__(
         self,
         source: str,
@@ -98,9 +100,8 @@ class WheelCollector:
                 paths = self._wheels_for(machine, versions)
             except WheelResolutionError as error:
                 if not partial or (number == len(machines) and not found):
-                    advice = "Check the name and index. Nodes build nothing, so pass missing wheels with --find-links"
                     more = ", or skip these nodes with --partial" if len(machines) > 1 and not partial else ""
-                    raise WheelsUnavailable(error.message, f"\n{advice}{more}.") from None
+                    raise WheelsUnavailable(error.message, f"\n{self._advice}{more}.") from None
                 self._index.note(f"skipped: {error.message}")
                 continue
             for path in paths:
@@ -179,21 +180,26 @@ class WheelCollector:
         return [local.get(each.file) or self._index.fetch(each, machine) for each in locked]
 
     def _resolve(self, machine: MachineKind, preferred: Sequence[str]) -> list[LockedWheel]:
-        local: dict[str, list[Wheel]] = {}
-        for each in sorted(self._local, key=lambda each: machine.rank_of(each.file)):
-            if machine.supports(each.file):
-                local.setdefault(each.name, []).append(each)
-        constraints = [
-            f"{name} @ {self._local[builds[0]].as_uri()}"
-            for name, builds in local.items()
-            if len({each.version for each in builds}) == 1
-        ]
+        constraints = self._local_constraints(machine)
         return self._index.resolve(
             str(self._requested), machine, constraints=constraints, preferred=preferred, folders=self._folders
         )
 
+    def _local_constraints(self, machine: MachineKind) -> list[str]:
+        """Return the constraints that make uv use the local wheels."""
+        local: dict[str, list[Wheel]] = {}
+        for each in sorted(self._local, key=lambda each: machine.rank_of(each.file)):
+            if machine.supports(each.file):
+                local.setdefault(each.name, []).append(each)
+        return [
+            f"{name} @ {self._local[builds[0]].as_uri()}"
+            for name, builds in local.items()
+            if len({each.version for each in builds}) == 1
+        ]
+
     def _check_origin(self, name: str) -> None:
-        if name.startswith(_FIRST_PARTY_PREFIX) and not self._index.url:
+        is_named = self._index.url or name in self._index.settings.get("sources", ())
+        if name.startswith(_FIRST_PARTY_PREFIX) and not is_named:
             raise WheelsUnavailable(
                 f"{name} is never downloaded from a public index, where anyone could have published it. Give its "
                 "location with --find-links DIR or --index-url URL. A bundled integration can also be added by name"
