@@ -8,6 +8,7 @@ from typing import Any, Final
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.contract.introspection import describe_parameters
 from thaiyyal.contract.type_hints import Json
+from thaiyyal.workflows.annotation_checks import check_annotations
 from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
@@ -29,6 +30,7 @@ _FORMATS: Final = {"date": "date", "date-time": "datetime"}
 def definition_of(declared: DeclaredWorkflow) -> Json:
     """Return the workflow's definition, without the pin of its package. Raises `WorkflowInvalid`."""
     sites, inputs = call_sites_of(declared), _inputs(declared)
+    check_annotations(declared, sites)
     name, classes, unused = declared.name, declared.classes, set(declared.classes) - inputs.keys()
     nodes: list[Json] = [
         {

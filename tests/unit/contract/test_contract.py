@@ -96,7 +96,7 @@ def test_a_step_description_has_its_connection_code_fields_and_result():
 async def test_an_argument_is_converted_to_its_annotated_type():
     ticket = {"level": "low", "due": "2026-01-02"}
     assert await run_step(close, tickets=[ticket], connection=Desk(host="a")) == ticket
-    with pytest.raises(StepFailed, check=transcribed("tickets", "level", "high")) as raised:
+    with pytest.raises(StepFailed, check=transcribed("tickets[0].level", "low")) as raised:
         await run_step(close, tickets=[{"level": "high"}], connection=Desk(host="a"))
     assert raised.value.code == "invalid_data"
 

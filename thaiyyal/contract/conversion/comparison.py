@@ -71,7 +71,9 @@ def _reason(sent: Any, arrived: Any, allows_conversion: bool) -> str:
         is_other_record = fields_of(sent) is not None and fields_of(arrived) is not None
         if allows_conversion and not is_rounded and not is_other_record:
             return ""
-        return f"a {kind.__name__} would arrive as a {other.__name__}; name its class in the annotation"
+        return (
+            f"its type would change from {kind.__name__} to {other.__name__}; add its class to the annotation"
+        )
     if isinstance(sent, _COLLECTIONS):
         lost = [
             name
@@ -118,7 +120,10 @@ def _details(value: Any) -> Any:
 
 
 def _lost_attribute(sent: Any, arrived: Any) -> str:
-    """Return the name of an attribute that is not a field, and that the restored record does not have."""
+    """Return the name of an attribute that is not a field, and that the restored record does not have.
+
+    Objects that have no equality, such as locks, are not compared.
+    """
     if is_model(type(sent)):
         if unset := sent.model_fields_set ^ arrived.model_fields_set:
             return f"model_fields_set ({min(unset)})"
@@ -129,9 +134,7 @@ def _lost_attribute(sent: Any, arrived: Any) -> str:
     for name, each in first.items():
         if name in ignored or isinstance(getattr(type(sent), name, None), cached_property):
             continue
-        has_equality = (
-            type(each).__eq__ is not object.__eq__ or each is None
-        )  # A lock, for example, has none.
+        has_equality = each is None or any("__eq__" in vars(base) for base in type(each).__mro__[:-1])
         if name not in second or (has_equality and not is_same(each, second[name])):
             return str(name)
     return ""

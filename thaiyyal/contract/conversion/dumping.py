@@ -90,11 +90,9 @@ class _Dumper:
         is_equal = value == data if isinstance(value, Enum) else self._is_result
         if isinstance(value, str | int | float | Mapping) and not isinstance(value, Enum):
             return data  # such as NumPy's float64, or a defaultdict
-        if (self._is_result and is_equal) or not shape.is_known:
+        if self._is_result and is_equal:
             return data
-        raise ConversionError(
-            path, f"a {kind.__name__} can be restored only by an annotation that names it; add one"
-        )
+        raise ConversionError(path, f"the receiver needs an annotation that names the class {kind.__name__}")
 
     def _untagged(self, value: Any, shape: Shape, path: str) -> Any:
         if isinstance(value, Enum):
@@ -147,19 +145,25 @@ class _Dumper:
         if len(others) == 1:
             return self._dump(value, others[0], path)
         members = [each for each in others if _is_member(value, each)]
-        error = None
-        for member in members or [each for each in others if _is_member(value, each, is_exact=False)]:
+        members = members or [each for each in others if _is_member(value, each, is_exact=False)]
+        if not members:
+            return to_data(value, path)
+        found, error = [], None
+        for member in members:
             try:
                 data = self._dump(value, member, path)
-                tagged = {**data, TAG: member.name} if member.is_record and type(data) is dict else None
-                return _first_restored(
-                    [data, tagged or _tagged(member.name, data)], value, union, path, not members
-                )
+                found.append((member, data, load_shape(data, member, path)))
             except ConversionError as failed:
                 error = error or failed
-        if error is not None:
+        if error is not None and not found:
             raise error
-        return self._dump(value, _ANY, path) if _ANY in others else to_data(value, path)
+        member, data, restored = next((each for each in found if is_same(value, each[2])), found[0])
+        tagged = (
+            {**data, TAG: member.name}
+            if member.is_record and type(data) is dict
+            else _tagged(member.name, data)
+        )
+        return _first_restored([data, tagged], restored, union, path)
 
     def _model(self, value: Any, path: str) -> Any:
         """Dump a Pydantic model in its input form. A field is left out if it is not set and has a fixed default."""
@@ -205,15 +209,11 @@ def _serialized(value: Any) -> dict[str, Any]:
     return {"root": found} if value.__pydantic_root_model__ else found if type(found) is dict else {}
 
 
-def _first_restored(
-    forms: list[Any], value: Any, shape: Shape, path: str, allows_conversion: bool = False
-) -> Any:
+def _first_restored(forms: list[Any], value: Any, shape: Shape, path: str) -> Any:
     """Return the first form that is restored as the value, or raise the error of the last."""
     for data in forms:
         try:
-            error = difference(
-                value, load_shape(data, shape, path), path, allows_conversion=allows_conversion
-            )
+            error = difference(value, load_shape(data, shape, path), path)
         except ConversionError as failed:
             error = failed
         if error is None:
@@ -234,8 +234,8 @@ def _is_member(value: Any, member: Shape, *, is_exact: bool = True) -> bool:
         return any(value is each for each in get_args(member.hint))
     kind = dict if member.is_typed_dict else member.kind
     if is_exact:
-        return type(value) is (ARRAYS | MAPPINGS).get(kind, kind)
-    return kind is not Any and member.is_known and isinstance(value, kind)
+        return kind is Any or type(value) is (ARRAYS | MAPPINGS).get(kind, kind)
+    return member.is_known and isinstance(value, kind)
 
 
 def _scalar(value: Any, shape: Shape, path: str) -> Any:

@@ -91,7 +91,7 @@ def _untagged(data: Any) -> Any:
         return data
     data = {key: each if type(each) in JSON_SCALARS else _untagged(each) for key, each in data.items()}
     kind = TAGGED.get(str(data[TAG])) if TAG in data and "value" in data else None
-    if kind in MAPPINGS:
+    if kind is not None and kind in MAPPINGS:
         return kind(dict(data["value"]))
     return data if kind is None else _convert(data["value"], msgspec_type(shape_of(kind), True))
 
@@ -114,7 +114,8 @@ def _call_hook(hook: Any, data: Any) -> Any:
     try:
         return hook.convert(data)
     except _USER_ERRORS as error:
-        if found := getattr(error, "errors", list)():  # Pydantic's own message would quote the values.
+        found: list[Any] = getattr(error, "errors", list)()
+        if found:  # Pydantic's own message would quote the values.
             location = "".join(f"[{each}]" if type(each) is int else f".{each}" for each in found[0]["loc"])
             raise ValueError(f"{found[0]['msg']} - at `${location}`") from None
         raise ValueError(str(error) or type(error).__name__) from None  # msgspec adds the location.
@@ -173,7 +174,7 @@ def _with_constraints(shape: Shape) -> Any:
         for name in names.get(shape.kind, ())
         if type(limit := getattr(each, name, None)) in (int, float if shape.kind is float else int)
     }
-    return Annotated[shape.kind, msgspec.Meta(**found)] if found else shape.kind  # type: ignore[arg-type]
+    return Annotated[shape.kind, msgspec.Meta(**found)] if found else shape.kind
 
 
 def _to_scalar(shape: Shape, data: Any) -> Any:
@@ -334,7 +335,8 @@ def _to_member(union: Shape, strict: bool, data: Any) -> Any:
     if type(data) is dict and (named := [each for each in members if each.name == data.get(TAG)]):
         members, data = named, data if named[0].is_record else data.get("value")
     members.sort(key=lambda each: (_rank(each, data), each.is_record))
-    found, errors = [], []
+    found: list[tuple[Shape, Any]] = []
+    errors = []
     for member in members:
         if found and (not member.is_record or _rank(member, data) > _rank(found[0][0], data)):
             break
@@ -360,7 +362,7 @@ _UNLIKELY: Final = 10**6
 def _rank(member: Shape, data: Any) -> int:
     """Rank a member of a union. A record counts the unknown fields of the data, and must have its `Literal` values."""
     if not member.is_record or type(data) is not dict:
-        return -1 if (ARRAYS | MAPPINGS).get(member.kind, member.kind) is type(data) else _UNLIKELY
+        return -1 if (ARRAYS | MAPPINGS).get(member.kind, member.kind) in (type(data), Any) else _UNLIKELY
     keys = input_names(member.kind) if member.is_model else {name: name for name in member.fields}
     fixed = {keys[name]: each for name, each in member.fields.items() if each.kind is Literal}
     differs = any(key in data and data[key] not in get_args(each.hint) for key, each in fixed.items())

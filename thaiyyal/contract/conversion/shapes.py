@@ -38,6 +38,7 @@ MAPPINGS: Final[dict[Any, type]] = {
     **{kind: kind for kind in (dict, defaultdict, OrderedDict, Counter)},
     **dict.fromkeys((abc.Mapping, abc.MutableMapping), dict),
 }
+_EMPTY: Final = (typing.NoReturn, typing.Never)
 _WRAPPERS: Final = (typing.Annotated, typing.Required, typing.NotRequired, typing.Final)
 _SHAPES_MAX: Final = 2000  # in one annotation; a generic record can refer to ever larger types
 
@@ -160,7 +161,14 @@ def _resolve(hint: Any, owner: Any) -> Shape:
             owner, variables = owner_alias, dict(zip(owner_alias.__type_params__, arguments, strict=False))
             hint = _bind(_evaluated(owner.__value__, owner), variables)
         else:
-            is_any = hint in (object, inspect.Parameter.empty, abc.Hashable, typing.Hashable, typing.Final)
+            is_any = hint in (
+                *_EMPTY,
+                object,
+                inspect.Parameter.empty,
+                abc.Hashable,
+                typing.Hashable,
+                typing.Final,
+            )
             return Shape(Any if is_any else str if hint is typing.LiteralString else hint, owner, metadata)
 
 
@@ -173,7 +181,7 @@ def _evaluated(hint: Any, owner: Any) -> Any:
         reader = AnnotationReader({**annotation_namespace(owner), **own})
         return reader.evaluated(hint, lambda name: type(name, (_Undefined,), {}))
     except Exception:
-        return type(getattr(hint, "__forward_arg__", hint), (_Undefined,), {})
+        return type(hint if isinstance(hint, str) else hint.__forward_arg__, (_Undefined,), {})
 
 
 def _bind(hint: Any, variables: dict[Any, Any]) -> Any:
@@ -189,7 +197,7 @@ def _class_hints(hint: Any) -> dict[str, Any]:
     variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
     found: dict[str, Any] = {}
     for base in reversed(vars(kind).get("__orig_bases__", kind.__bases__)):
-        if isinstance(get_origin(base) or base, type):
+        if isinstance(origin := get_origin(base) or base, type) and origin.__module__ != "typing":
             found |= _class_hints(_bind(base, variables))
     for name, each in inspect.get_annotations(kind).items():
         if name not in found or not hasattr(
@@ -227,7 +235,7 @@ def hints_of(function: abc.Callable[..., Any]) -> dict[str, Any]:
 
 def problem_of(hint: Any, name: str = "", *, is_sent: bool = True) -> str:
     """Return why values of this type cannot be stored, or "". Secrets are refused only if Python code sends them."""
-    pending, seen = [(shape_of(hint), name, False)], set()
+    pending, seen = [(shape_of(hint), name, False)], set[Shape]()
     for shape, path, is_in_model in pending:
         if shape in seen or len(seen) > _SHAPES_MAX:
             continue

@@ -1,0 +1,35 @@
+"""Refuses a workflow at deployment if an annotation shows that one of its values cannot be stored."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from thaiyyal import step_types
+from thaiyyal.contract.conversion import hints_of, problem_of
+from thaiyyal.workflows.call_sites import CallSites
+from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.errors import WorkflowInvalid
+
+
+def check_annotations(declared: DeclaredWorkflow, sites: CallSites) -> None:
+    """Raise `WorkflowInvalid` for an input or a result of the workflow, or an argument or a result of its steps."""
+    _, *inputs = inspect.signature(declared.function).parameters
+    _check(f"workflow {declared.name}", declared.function, [*inputs, "return"], is_sent=False)
+    for name in dict.fromkeys(site.target for site in sites.all):
+        if (step := step_types.registered().get(name)) is not None:
+            # A parameter with a default is checked by each call that fills it.
+            parameters = inspect.signature(step.function).parameters.values()
+            required = [each.name for each in parameters if each.default is each.empty]
+            names = [each for each in required if each not in ("ctx", "connection")]
+            _check(f"step {name}", step.function, [*names, "return"], is_sent=True)
+
+
+def _check(what: str, function: Callable[..., Any], names: list[str], *, is_sent: bool) -> None:
+    for name in names:
+        if problem := problem_of(
+            hints_of(function)[name], "result" if name == "return" else name, is_sent=is_sent
+        ):
+            code = getattr(inspect.unwrap(function), "__code__", _check.__code__)
+            raise WorkflowInvalid(f"{what}: {problem}", code.co_filename, code.co_firstlineno)
