@@ -85,7 +85,7 @@ class FunctionRun:
         self.matched: Final[list[list[str]] | None] = [] if request.get("matches_calls") else None
         """If this is a list, a replay ignores step IDs, and adds the step and the line of each recorded call."""
         self.differs_at: tuple[str, int] | None = None  # a source line, and the number of a call or -1
-        self.received = 0
+        self.received: int = 0
         self.calls = 0
         self.open: Final[dict[int, _OpenCall]] = {}
         self.new_calls: list[list[Any]] = []

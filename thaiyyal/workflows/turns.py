@@ -91,7 +91,7 @@ class TurnHandler:
             if session is not None:
                 run.advance(request["events"], log, WorkflowContext)
             has_commands = run.new_calls or run.new_cancellations or run.new_cut_offs or run.open
-            has_commands = has_commands or (run.generated.new and not knows_outcome)
+            has_commands = has_commands or ([] if knows_outcome else run.generated.new)
             if run.outcome == "completed" and not has_commands:
                 return {"result": run.result}
             if run.failure is not None and knows_outcome and not has_commands:

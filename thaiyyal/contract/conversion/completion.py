@@ -43,7 +43,8 @@ def may_generate(hint: Any) -> bool:
 
 @lru_cache(4096)
 def _may_generate(root: Shape) -> bool:
-    pending, seen = [root], set()
+    pending = [root]
+    seen: set[Shape] = set()
     for shape in pending:
         if shape in seen or len(seen) > _SHAPES_MAX:
             continue
@@ -84,13 +85,13 @@ def completed(data: Any, additions: Additions) -> Any:
     holder, copies = [data], set()
     for path, value, _ in additions:
         part: Any = holder
-        *outer, last = (0, *path)
-        for key in outer:
+        keys = [0, *path]
+        for key in keys[:-1]:
             if id(part[key]) not in copies:
                 part[key] = part[key].copy()
                 copies.add(id(part[key]))
             part = part[key]
-        part[last] = value
+        part[keys[-1]] = value
     return holder[0]
 
 
