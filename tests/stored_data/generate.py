@@ -1,6 +1,6 @@
 """Writes the samples of the given feature levels, each with the code of its commit.
 
-python -m tests.stored_data.generate 18 19
+python -m tests.stored_data.generate 18 19 functions-20
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from benchmarks.history import source_of, versions
 from node.identity.master_keys import new_key_text
-from tests.stored_data import contents, samples
+from tests.stored_data import contents, functions, samples
 from tests.support.nodes.node_process import ROOT, NodeProcess
 from tests.support.samples.planted_faults import running_services
 from tests.waiting import eventually
@@ -23,7 +23,8 @@ from tests.waiting import eventually
 HOST = "sample-host"
 
 
-def generate(level: int, work: Path) -> None:
+def generate(kind: str, level: int, work: Path) -> None:
+    stores = {functions.store: [level]} if kind == "functions" else contents.CONTENTS
     version, folder = versions()[level], work / "sample"
     folder.mkdir()
     (folder / "master.key").touch(0o600)
@@ -41,12 +42,12 @@ def generate(level: int, work: Path) -> None:
             options += ["--region", "eu", "--home", "eu", "--insecure"]
         node = NodeProcess(folder / "data", *options, env=env)
         node.cwd, node.log_path = work, work / "node.log"
-        if level >= 13:
+        if level >= 13 and kind == "level":
             node.options += contents.SHORT_HISTORY
         try:
             node.start()
             eventually(lambda: contents.level_of(node) == level, what=f"feature level {level}")
-            for store, levels in contents.CONTENTS.items():
+            for store, levels in stores.items():
                 if level in levels:
                     with node.client() as client:
                         expected[store.__name__] = store(node, client)
@@ -65,12 +66,13 @@ def generate(level: int, work: Path) -> None:
     for name, content in {**files, "expected values": json.dumps(expected).encode()}.items():
         for local in (work, ROOT, sys.prefix):
             assert os.fsencode(local) not in (content or b""), f"{name} contains the path {local}"
-    samples.save(level, files, expected)
+    samples.save(f"{kind}-{level:02}", files, expected)
 
 
 if __name__ == "__main__":
     socket.gethostname = lambda: HOST  # The client finds the credential of a local node by the host name.
     for argument in sys.argv[1:] or sys.exit(__doc__):
         with tempfile.TemporaryDirectory() as temporary:
-            generate(int(argument), Path(temporary))
-        print(f"Wrote the sample of feature level {argument}.", flush=True)
+            kind, _, level = argument.rpartition("-")
+            generate(kind or "level", int(level), Path(temporary))
+        print(f"Wrote the sample {argument}.", flush=True)

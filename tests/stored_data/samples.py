@@ -38,11 +38,11 @@ def node_options(folder: Path, level: int) -> list[str]:
     return options
 
 
-def save(level: int, files: dict[str, bytes | None], expected: dict[str, Any]) -> None:
+def save(name: str, files: dict[str, bytes | None], expected: dict[str, Any]) -> None:
     """Write a sample. None stands for a directory. The zeros of preallocated files are stored as a length."""
-    with tarfile.open(FOLDER / f"level-{level:02}.tar.xz", "w:xz") as archive:
-        for name, content in sorted(files.items()):
-            member = tarfile.TarInfo(name)
+    with tarfile.open(FOLDER / f"{name}.tar.xz", "w:xz") as archive:
+        for path, content in sorted(files.items()):
+            member = tarfile.TarInfo(path)
             if content is None:
                 member.type, member.mode = tarfile.DIRTYPE, 0o700
                 archive.addfile(member)
@@ -50,13 +50,13 @@ def save(level: int, files: dict[str, bytes | None], expected: dict[str, Any]) -
                 used = content.rstrip(b"\0")
                 member.size, member.pax_headers = len(used), {_FULL_SIZE: str(len(content))}
                 archive.addfile(member, io.BytesIO(used))
-    lines = ",\n".join(f" {json.dumps(name)}: {json.dumps(value)}" for name, value in expected.items())
-    (FOLDER / f"level-{level:02}.json").write_text(f"{{\n{lines}\n}}\n")
+    lines = ",\n".join(f" {json.dumps(key)}: {json.dumps(value)}" for key, value in expected.items())
+    (FOLDER / f"{name}.json").write_text(f"{{\n{lines}\n}}\n")
 
 
-def unpack(level: int, folder: Path) -> dict[str, Any]:
+def unpack(level: int, folder: Path, kind: str = "level") -> dict[str, Any]:
     """Extract a sample into a folder, and return its expected values."""
-    with tarfile.open(FOLDER / f"level-{level:02}.tar.xz", "r|xz") as archive:
+    with tarfile.open(FOLDER / f"{kind}-{level:02}.tar.xz", "r|xz") as archive:
         for member in archive:
             path = folder / member.name
             if member.isdir():
@@ -66,4 +66,4 @@ def unpack(level: int, folder: Path) -> dict[str, Any]:
                 path.write_bytes(archive.extractfile(member).read())
                 os.truncate(path, int(member.pax_headers[_FULL_SIZE]))
                 os.utime(path, (WRITTEN_AT, WRITTEN_AT))
-    return json.loads((FOLDER / f"level-{level:02}.json").read_text())
+    return json.loads((FOLDER / f"{kind}-{level:02}.json").read_text())

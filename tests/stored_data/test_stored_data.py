@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.history import versions
 from node.coordinator.state.feature_levels import LEVEL
-from tests.stored_data import checks, samples
+from tests.stored_data import checks, functions, samples
 from tests.stored_data.contents import CONTENTS, level_of, partitions
 from tests.support.nodes import fork_server
 from tests.support.nodes.node_process import PatchedNode
@@ -37,7 +37,7 @@ COSTLY = {
 
 
 @contextmanager
-def opened(folder, level, *, data="data", now=samples.OPENED_AT):
+def opened(folder, level, *, data="data", now=samples.OPENED_AT, has_partitions=True):
     with running_services(folder) as (_, options):
         options += samples.node_options(folder, level)
         node = PatchedNode(folder / data, *options, env={"LOGNAME": samples.USER})
@@ -45,7 +45,7 @@ def opened(folder, level, *, data="data", now=samples.OPENED_AT):
         try:
             node.start()
             eventually(lambda: level_of(node) == LEVEL, what="the current feature level")
-            if level in CONTENTS[partitions]:
+            if level in CONTENTS[partitions] and has_partitions:
                 eventually(
                     lambda: partition_view(node, "second").get("feature_level") == LEVEL,
                     what="the current feature level in the second partition",
@@ -109,6 +109,12 @@ def test_a_backup_is_restored(tmp_path, level):
         ):
             if name in expected:
                 checks.CHECKS[name](node, client, expected[name])
+
+
+def test_functions_with_typed_values_continue_replay_and_move_to_a_new_deployment(tmp_path):
+    ids = samples.unpack(20, tmp_path, "functions")["store"]
+    with opened(tmp_path, 20, has_partitions=False) as (node, client):
+        functions.check(node, client, ids, tmp_path)
 
 
 @pytest.mark.parametrize("level", RELEASED)

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from node.feature_levels import LEVEL_0_24
 from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.servers.ledger import Behaviour, ledger
@@ -13,6 +14,7 @@ from thaiyyal import ExecutionFailed
 
 SHOP = """
     import asyncio
+    from decimal import Decimal
     from thaiyyal import CallFailed, step_type, workflow
 
     @step_type("price", effect="read")
@@ -52,6 +54,21 @@ SHOP = """
     async def hashes(ctx):
         return hash("text") % 1000
 
+    @step_type("pair", effect="read")
+    def pair(*, amount: Decimal, ids: set[int]) -> dict[int, Decimal]:
+        return dict.fromkeys(ids, amount)
+
+    @workflow
+    async def amounts(ctx, amount: Decimal, has_restarted: bool = False) -> dict[int, Decimal]:
+        if not has_restarted:
+            ctx.restart(has_restarted=True)
+        return await ctx.call(pair, amount=amount, ids={1})
+
+    @workflow
+    async def exact(ctx):
+        found = await ctx.child(amounts, Decimal("1.50"))
+        return [repr(found), found]
+
     @workflow
     async def stuck(ctx):
         while True:
@@ -87,8 +104,8 @@ def test_an_order_waits_for_its_approval_and_its_signal(client):
     client.signal(id, "delivered")
     eventually(lambda: client.approvals.list()[1], what="the approval")
     client.signal(id, "approval:approval", {"approved": True})
-    assert client.wait(id).final_output == "7:1200"
-    assert [line.text for line in eventually(lambda: client.logs(id), what="the log")] == ["charged 7:1200"]
+    assert client.wait(id).final_output == "7:1200.0"
+    assert [line.text for line in eventually(lambda: client.logs(id), what="the log")] == ["charged 7:1200.0"]
 
 
 def test_an_http_error_has_its_status_and_a_limit_can_use_an_argument(client):
@@ -104,6 +121,16 @@ def test_code_and_graph_workflows_call_each_other_with_large_values(client):
     assert client.run(workflow_id="large").final_output == 10000
 
 
+def test_python_code_gets_exact_values_and_a_client_gets_plain_ones(client):
+    assert client.run(workflow_id="exact").final_output == ["{1: Decimal('1.50')}", {"1": 1.5}]
+
+
+def test_a_new_definition_needs_the_feature_level_of_its_rules(drive):
+    driver = drive("@workflow\nasync def main(ctx): pass")
+    needs = driver.define(driver.definitions["main"]).needs
+    assert [each.path for each in needs if each.level == LEVEL_0_24] == ["nodes[0].data.version"]
+
+
 def test_the_hash_seed_is_fixed(client):
     command = [sys.executable, "-S", "-c", 'print(hash("text") % 1000)']
     expected = int(subprocess.check_output(command, env={"PYTHONHASHSEED": "0"}))
@@ -117,4 +144,4 @@ def test_a_function_that_never_yields_does_not_harm_the_others_in_its_host(clien
         client.run(workflow_id="stuck")
     assert raised.value.execution.error.code == "function_stuck"
     client.signal(waiting, "delivered")
-    assert client.wait(waiting).final_output == "1:600"
+    assert client.wait(waiting).final_output == "1:600.0"
