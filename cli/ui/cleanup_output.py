@@ -62,6 +62,12 @@ def cleanup_event_text(event: Event) -> str:
         case "write_resolved":
             reason = f": {detail['reason']}" if "reason" in detail else ""
             return ("took effect" if detail["took_effect"] else "no effect") + reason
+        case "task_cut_off":
+            waits = f", waiting for {detail['call']}" if "call" in detail else ""
+            signal = f", handling signal {detail['signal_step']}" if "signal_step" in detail else ""
+            return f"{detail['count']} at {detail['location']}{waits}{signal}"
+        case "signals_unread":
+            return f"{detail['count']} named {detail['name']}"
         case "execution_restarted":
             return f"as {detail['restarted_as']}"
     return ""

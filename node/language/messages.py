@@ -197,6 +197,9 @@ class Turn(Struct, frozen=True, array_like=True):
     failed_at: int = 0  # The index of the event that made it fail.
     # The events for each further item, which holds generated values instead of a call. Since feature level 21.
     generated: list[int] = []
+    # These fields exist since feature level 21.
+    held_signals: list[int] = []  # Ended calls whose signal the function may still give back.
+    cut_offs: list[tuple[str, str, str, int]] = []  # (source line, step ID, step ID of a signal, tasks)
 
 
 class Spawn(Struct, frozen=True, array_like=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Collection, Coroutine
 from types import FrameType
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
@@ -31,6 +31,9 @@ class TaskActivity:
     def __init__(self, sites: CallSites, loop: WorkflowLoop, *, returns_signals: bool) -> None:
         self._sites, self._loop, self._lines = sites, loop, task_lines(sites)
         self._returns_signals = returns_signals
+        self.retried: Collection[int] = ()
+        """The calls that had failed before the execution was retried."""
+        self._retrying: list[WorkflowTask] = []
         self.is_ending = False
         """Whether the function has ended, or is unwinding for a restart or for the exception of a task."""
         self._readers: WeakKeyDictionary[Any, WorkflowTask] = WeakKeyDictionary()  # by `ctx.signal` coroutine
@@ -64,6 +67,8 @@ class TaskActivity:
         if not isinstance(task, WorkflowTask):
             return await future
         task.call = site, location
+        if number in self.retried:
+            self._retrying.append(task)
         try:
             result = await future
         finally:
@@ -75,6 +80,17 @@ class TaskActivity:
             elif self._returns_signals:
                 self._held[number] = task
         return result
+
+    async def finish_retried_tasks(self) -> None:
+        """Let the tasks whose call is retried run until they end, or wait for something other than a step or child.
+
+        A retry has the other results at once, so the function could otherwise end before such a call has run again.
+        """
+        for task in self._retrying:
+            while (
+                task.call is not None and task.call[0].method in ("call", "child") and not task.cancelling()
+            ):
+                await asyncio.wait([task._fut_waiter])  # type: ignore[attr-defined]
 
     def held_signals(self) -> list[int]:
         """Return the calls whose signal is the result of a task that no code has looked at."""

@@ -38,8 +38,9 @@ class TaskSupervisor:
         error = _exception_of(future)
         if not isinstance(error, asyncio.CancelledError):
             self._new.append(future)
-            is_urgent = isinstance(future, WorkflowTask) and (future.is_listener or future.is_discarded)
-            if is_urgent or isinstance(error, RestartRequested):
+            if isinstance(error, RestartRequested) or (
+                isinstance(future, WorkflowTask) and future.is_listener
+            ):
                 self._urgent[id(error)] = error
 
     def callback_failed(self, error: BaseException) -> None:
@@ -91,7 +92,8 @@ class TaskSupervisor:
         futures, self._new = self._new, []
         for future in filter(_is_unretrieved, futures):
             error = _exception_of(future)
-            if any(id(each) in self._urgent for each in causes(error)):
+            is_discarded = isinstance(future, WorkflowTask) and future.is_discarded
+            if is_discarded or any(id(each) in self._urgent for each in causes(error)):
                 future.exception()
                 self._raise(error)
                 continue

@@ -7,6 +7,8 @@ from node.coordinator.state.executions.execution_mover import ExecutionMover, ol
 from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFIX
 from node.coordinator.state.executions.journal import (
     MIGRATED,
+    SIGNALS_UNREAD,
+    TASK_CUT_OFF,
     EntryKind,
     JournalEntry,
     JournalExpander,

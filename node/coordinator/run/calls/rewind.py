@@ -8,6 +8,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
+from node.feature_levels import LEVEL_0_24
 from node.values.references import full_size
 
 
@@ -17,6 +18,13 @@ def begin_function(t: Transition, x: Execution, program: Program) -> None:
         x.calls = CallHistory(x.id, t.now)
         return
     before, x.calls = x.calls, rewound(x.calls, program, retry_point(x.calls))
+    if t.state.level >= LEVEL_0_24:
+        for event in before.events[max(retry_point(before), 0) :]:
+            if event.kind == EventKind.FAILURE and event.call < len(x.calls.calls):
+                x.calls.calls[event.call].is_retried = True
+        # The function may still give back the signals that it has not looked at.
+        ended = {event.call for event in x.calls.events}
+        x.calls.signals = {number: signal for number, signal in before.signals.items() if number in ended}
     t.count_bytes(x, sum(map(len, x.calls.values())) - sum(map(len, before.values())))
 
 

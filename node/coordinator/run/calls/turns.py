@@ -13,6 +13,7 @@ from node.coordinator.run.calls.events import (
     set_session,
 )
 from node.coordinator.run.lifecycle.activation import make_ready, open_segment
+from node.coordinator.run.lifecycle.leftovers import record_cut_offs
 from node.coordinator.run.lifecycle.loops import with_outer
 from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.sagas.cancellation import STOPPED, return_signals, take_unread_signals
@@ -41,6 +42,7 @@ from node.language.messages import Spawn, Turn
 from node.values.references import full_size
 
 _LOCATION_CHARS_MAX: Final = 300
+_CUT_OFFS_MAX: Final = 20  # A host reports no more than this.
 _SKIPPED: Final = bytes((SegmentPhase.SKIPPED,))
 
 
@@ -59,6 +61,12 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         or any(
             step not in program.call_segments or len(line) > _LOCATION_CHARS_MAX
             for step, line, _ in turn.calls
+        )
+        or len(turn.cut_offs) > _CUT_OFFS_MAX
+        or any(
+            len(line) > _LOCATION_CHARS_MAX
+            or any(step and step not in program.call_segments for step in steps)
+            for line, *steps, _ in turn.cut_offs
         )
         or any(not 0 <= number < count for number, _ in turn.cancelled)
     ):
@@ -104,6 +112,8 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         _record_calls(t, x, history, spawn, turn)
     attempt.stage = Stage.ACTIVE  # A call that ends within this turn must not start the next one yet.
     history.outcome = turn.outcome
+    if turn.cut_offs:
+        record_cut_offs(t, x, turn)
     if turn.cancelled or history.signals:
         _cancel_calls(t, x, program, history, turn)
     history.received = turn.received
@@ -149,9 +159,9 @@ def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHi
             scopes.append(scope)
     for scope in scopes:
         fail_scope(t, x, program, scope, STOPPED)
-    for event in history.events[max(history.received, 0) : turn.received] if history.signals else ():
-        if (signal := history.signals.pop(event.call, None)) is not None:
-            t.count_bytes(x, -len(signal[1]))
+    unread = {*turn.held_signals, *(event.call for event in history.events[turn.received :])}
+    for number in history.signals.keys() - unread:
+        t.count_bytes(x, -len(history.signals.pop(number)[1]))
     return_signals(t, x, program, signals)
 
 

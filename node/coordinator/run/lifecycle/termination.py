@@ -9,6 +9,7 @@ from node.coordinator.run.approvals.approval_requests import archive_approval
 from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.extension_points import EndObserver, StartAdmission
 from node.coordinator.run.lifecycle.attempts import close_attempt, drop_edit, take_dead_letter, unpark
+from node.coordinator.run.lifecycle.leftovers import record_unread_signals
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.in_doubt_writes import has_used_its_key, note_doubt
@@ -193,6 +194,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     x.status = status
     x.finished_at = t.now
     x.ending = ""
+    if x.signals or x.calls is not None:
+        record_unread_signals(t, x)
     x.journal.append(JournalEntry(EntryKind.FINISHED, t.now, error=x.error, text=status))
     if x.deadline:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))

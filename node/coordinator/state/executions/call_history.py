@@ -39,6 +39,7 @@ class Call(Struct, array_like=True, gc=False):
     cancelled_after: int = NEVER  # like `after`, if the function has cancelled the call
     has_started: bool = False
     keys: dict[str, str] | None = None  # the policy keys of its item, by expression
+    is_retried: bool = False  # its failure ended an execution that was then retried; from feature level 21 on
 
 
 class CallEvent(Struct, array_like=True, frozen=True, gc=False):
@@ -75,7 +76,7 @@ class CallHistory(Struct, array_like=True):
     outcome: str = ""  # completed | failed | cancelled, once the function has ended
     failed_at: int | None = None  # the event that made it fail; `NEVER` if it failed before the first
     cancellation: str | None = None  # the message of the execution's cancellation, once that is requested
-    signals: dict[int, tuple[str, bytes]] = {}  # by call: signals whose event the function has not received
+    signals: dict[int, tuple[str, bytes]] = {}  # by call: signals that the function may still give back
     to_reopen: list[int] = []  # calls that start again after the next turn, in a retry or a fork
     origin_events: int = (
         NEVER  # a fork leaves the compensations of calls with `after` up to this to its origin
@@ -98,9 +99,9 @@ class CallHistory(Struct, array_like=True):
 
     def turn_input(self) -> bytes:
         """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay."""
-        first, calls = max(self.received, 0), []
+        first, calls, retried = max(self.received, 0), [], []
         if self.session is None:
-            first = 0
+            first, retried = 0, [number for number, call in enumerate(self.calls) if call.is_retried]
             calls = [
                 b"\x94"
                 + _encode(call.step)
@@ -113,7 +114,7 @@ class CallHistory(Struct, array_like=True):
             b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value
             for each in self.events[first:]
         ]
-        facts = _encode((self.seed, self.started_at, self.received, self.outcome))
+        facts = _encode((self.seed, self.started_at, self.received, self.outcome, *retried))
         parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)
         if self.session is None and self.generated:
             return b"\x95" + parts + array_of([each.item for each in self.generated])

@@ -50,6 +50,8 @@ Steps = tuple[tuple[int, str], ...]
 Waits = tuple[tuple[int, float, float], ...]
 """An attempt's waits whose end no other entry records, each as (stage, since, until)."""
 MIGRATED: Final = "execution_migrated"
+TASK_CUT_OFF: Final = "task_cut_off"
+SIGNALS_UNREAD: Final = "signals_unread"
 
 
 class JournalEntry(Struct, frozen=True, array_like=True, gc=False):

@@ -6,11 +6,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import APPROVAL
 from node.coordinator.interface.executions import Program, letter_id
 from node.coordinator.interface.rules import calls_max
 from node.coordinator.interface.state import Attempt, EventKind, Execution, Scope, Stage, State, scopes_of
 from node.coordinator.interface.views import StepWaitReason
+from node.features.executions.explanations.leftovers import describe_call
 from node.features.executions.explanations.wording import format_count
 from node.language.v2.steps.code import NONDETERMINISTIC
 
@@ -70,9 +70,7 @@ def _awaited(program: Program, attempt: Attempt) -> str:
     step, kind = program.last_steps[attempt.segment], program.last_types[attempt.segment]
     if kind == "wait_signal" and attempt.stage == Stage.SIGNAL:
         return f"signal {attempt.name}"
-    return {"delay": "a timer", APPROVAL: "an approval", "sub_workflow": f"child workflow {step}"}.get(
-        kind, f"step {step}"
-    )
+    return describe_call(kind, step)
 
 
 def _location(x: Execution, program: Program, scope: Scope) -> str:

@@ -41,6 +41,7 @@ from node.features.executions.explanations.functions import (
     with_location,
 )
 from node.features.executions.explanations.leader_view import LeaderView
+from node.features.executions.explanations.leftovers import leftover_reasons
 from node.features.executions.explanations.slot_holders import explain_turn, held_up_text, holders_text
 from node.features.executions.explanations.start_waits import explain_pending_start
 from node.features.executions.explanations.step_waits import explain_attempt
@@ -68,6 +69,7 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
         why = replace(why, text=why.text + clauses, to_change=to_change)
         if futile := explain_futile_retry(x, program) or explain_futile_function_retry(x, program):
             why = replace(why, reasons=[futile], to_change="")
+        why = replace(why, reasons=[*why.reasons, *leftover_reasons(x, program)])
     else:
         state, status = coordinator.state, status_of(x, coordinator.executions.is_running)
         why, program = (

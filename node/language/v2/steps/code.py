@@ -36,6 +36,8 @@ class _Response(msgspec.Struct):
     outcome: str = ""
     failed_at: _Count = 0
     generated: list[tuple[Any, _Count]] = []
+    held_signals: list[_Count] = []
+    cut_offs: list[tuple[str, str, str, _Count]] = []
 
 
 def is_code_step(step: Step, level: int = 2) -> bool:
@@ -78,7 +80,7 @@ def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
     """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
-    session, (seed, started_at, received, outcome), calls, events, *generated = turn_input
+    session, (seed, started_at, received, outcome, *retried), calls, events, *generated = turn_input
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events}
@@ -91,6 +93,7 @@ def turn_request(
             "has_exact_result": inputs.get(EXACT_RESULT) is True,
             "received": received,
             "has_ended": bool(outcome),
+            "retried": retried,
             "generated": [item["item"] for items in generated for item in items],
             "calls": [
                 [name, item["item"], location, is_cancelled] for name, item, location, is_cancelled in calls
@@ -126,7 +129,16 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step])
                 raise StepFailed(text, code=NONDETERMINISTIC, retryable=False)
     calls = [(name, location, after) for name, _, location, after in found.calls]
     generated = [after for _, after in found.generated]
-    turn = Turn(calls, found.cancelled, found.received, found.outcome, found.failed_at, generated)
+    turn = Turn(
+        calls,
+        found.cancelled,
+        found.received,
+        found.outcome,
+        found.failed_at,
+        generated,
+        found.held_signals,
+        found.cut_offs,
+    )
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
 
 

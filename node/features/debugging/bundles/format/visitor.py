@@ -163,7 +163,7 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "Call": {FieldContent.OURS: "step location", FieldContent.ITEM: "item", FieldContent.POLICY_KEYS: "keys"},
     "GeneratedValues": {FieldContent.ITEM: "item"},
     "CallEvent": {FieldContent.VALUE: "value"},
-    "Turn": {FieldContent.OURS: "calls outcome"},
+    "Turn": {FieldContent.OURS: "calls outcome cut_offs"},
     "FailedHandler": {FieldContent.OURS: "step"},
     "PendingStart": {
         FieldContent.OURS: "on_conflict",
@@ -247,6 +247,7 @@ OPERATION_FIELDS: Final[dict[str, FieldContent]] = {
     **dict.fromkeys(("breakpoint", "ended", "edited", "skipped", "parent"), FieldContent.OURS),
     **dict.fromkeys(("name", "breaker"), FieldContent.NAME),
     **dict.fromkeys(("child", "status", "took_effect", "restarted_as"), FieldContent.OURS),
+    **dict.fromkeys(("location", "call", "signal_step"), FieldContent.OURS),
     "code": FieldContent.CODE,
     "choice": FieldContent.PORT,
     "reason": FieldContent.ERROR,

@@ -1,0 +1,66 @@
+"""Explains the work that an ended execution has left undone: tasks that were cut off, and unread signals."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from node.coordinator.interface.approvals import APPROVAL
+from node.coordinator.interface.executions import (
+    SIGNALS_UNREAD,
+    TASK_CUT_OFF,
+    EntryKind,
+    Program,
+    operation_of,
+)
+from node.coordinator.interface.state import Execution
+from node.coordinator.interface.views import StepWaitReason
+from node.features.executions.explanations.wording import format_count
+
+
+def leftover_reasons(x: Execution, program: Program) -> list[StepWaitReason]:
+    """Return a reason for each such event since the execution was last retried."""
+    found = []
+    for entry in reversed(x.journal[:-1]):
+        if entry.kind == EntryKind.FINISHED:
+            break
+        detail = operation_of(entry) if entry.kind == EntryKind.OPERATION else {}
+        event = detail.pop("event", "")
+        if event == TASK_CUT_OFF:
+            found.append(_cut_off(x, program, detail))
+        elif event == SIGNALS_UNREAD:
+            found.append(_unread(x, program, detail))
+    return found[::-1]
+
+
+def _cut_off(x: Execution, program: Program, detail: dict[str, Any]) -> StepWaitReason:
+    end = "restart" if x.saga is not None and x.saga.restarted_as else "end"
+    text = f"{detail['location']}: the {end} of the function cut off {format_count(detail['count'], 'task')}"
+    if step := detail.get("call"):
+        kind = program.last_types[program.call_segments[step]] if step in program.call_segments else ""
+        text += f" waiting for {describe_call(kind, step)}"
+    if "signal_step" in detail:
+        text += f", so signal {detail['signal_step']} was only partly handled"
+    return StepWaitReason(
+        step=program.last_steps[program.function_segment],
+        code=TASK_CUT_OFF,
+        text=text,
+        to_change="wait for the task before the function returns or restarts" * (x.status == "completed"),
+        detail=detail,
+    )
+
+
+def _unread(x: Execution, program: Program, detail: dict[str, Any]) -> StepWaitReason:
+    signals = format_count(detail["count"], "signal")
+    return StepWaitReason(
+        step=program.last_steps[program.function_segment] if x.calls is not None else detail["name"],
+        code=SIGNALS_UNREAD,
+        text=f"the execution ended without reading {signals} named {detail['name']}",
+        detail=detail,
+    )
+
+
+def describe_call(kind: str, step: str) -> str:
+    """Name what a call of a step with this type waits for."""
+    return {"delay": "a timer", APPROVAL: "an approval", "sub_workflow": f"child workflow {step}"}.get(
+        kind, f"step {step}"
+    )
