@@ -240,7 +240,7 @@ def _entry(package: Table, index: PackageIndex, machine: MachineKind) -> Table:
             return place | {"url": _with_login(place["url"], index)}
         return place | {"path": os.path.abspath(index.scratch / place["path"])}
 
-    entry = {key: package[key] for key in ("name", "version", "index") if key in package}
+    entry: Table = {key: package[key] for key in ("name", "version", "index") if key in package}
     for kind in ("directory", "vcs", "archive"):
         if kind in package:
             return without(entry, ["version"] * (kind == "directory")) | {kind: located(package[kind])}

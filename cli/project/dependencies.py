@@ -50,7 +50,11 @@ class Dependencies(NamedTuple):
     @property
     def identity(self) -> tuple[str, ...]:
         """The strings that change when the code needs other libraries. They are the same on every machine."""
-        return (*self.requirements, *filter(None, [self.requirements and self.project.digest]))
+        return (
+            (*self.requirements, self.project.digest)
+            if self.requirements and self.project.digest
+            else self.requirements
+        )
 
     @property
     def advice(self) -> str:

@@ -3,8 +3,8 @@
 PATH is a Python file, or a folder of them. Each file is stored with the local modules that it imports and with its
 dependencies, and each `@workflow` in it is registered. Running executions finish on the code that they started with.
 
-Declare dependencies in a `# /// script` block in the file, or in a pyproject.toml or requirements.txt beside it. To
-deploy a project, use `thaiyyal-node apply`.
+Declare dependencies in a `# /// script` block in the file, or in a pyproject.toml or requirements.txt. Your uv
+indexes, sources and lock file apply. To deploy a project, use `thaiyyal-node apply`.
 
 \b
 Example:

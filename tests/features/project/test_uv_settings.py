@@ -135,6 +135,7 @@ def test_a_private_library_comes_from_the_projects_index(indexes, files) -> None
 
 
 @pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "UV_CONFIG_FILE"])
+@pytest.mark.slow
 def test_the_machines_settings_do_not_hide_the_projects_index(
     indexes, monkeypatch, tmp_path, variable
 ) -> None:
@@ -165,6 +166,7 @@ def test_an_unusable_private_index_is_never_replaced_by_the_public_one(
     assert PASSWORD not in str(raised.value)
 
 
+@pytest.mark.slow
 def test_a_private_index_that_is_down_is_an_error(indexes, tmp_path) -> None:
     with package_index(tmp_path) as url:
         save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT + FIRST.replace("URL", url)})
@@ -173,6 +175,7 @@ def test_a_private_index_that_is_down_is_an_error(indexes, tmp_path) -> None:
     assert PASSWORD not in str(raised.value)
 
 
+@pytest.mark.slow
 def test_a_new_index_variable_is_not_answered_from_the_cache(indexes, monkeypatch) -> None:
     save(indexes, {"shop.py": inline()})
     assert origin() == "public 9.0"
@@ -181,6 +184,7 @@ def test_a_new_index_variable_is_not_answered_from_the_cache(indexes, monkeypatc
 
 
 @pytest.mark.parametrize("way", ["netrc", "keyring"])
+@pytest.mark.slow
 def test_uv_finds_credentials_in_other_places(indexes, monkeypatch, tmp_path, way) -> None:
     monkeypatch.delenv("UV_INDEX_CORP_PASSWORD")
     monkeypatch.delenv("UV_INDEX_CORP_USERNAME")
@@ -217,6 +221,7 @@ def test_the_lock_file_decides_and_is_never_changed(indexes, owner) -> None:
     assert origin() == "private 1.0"
 
 
+@pytest.mark.slow
 def test_a_lock_file_that_ignored_a_source_is_refused(indexes) -> None:
     save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT.replace("acme", "wrapper") + PINNED})
     uv("lock")
@@ -238,6 +243,7 @@ def test_a_lock_file_that_ignored_a_source_is_refused(indexes) -> None:
         ("acme", '[tool.uv]\nindex-strategy = "unsafe-best-match"\n' + FIRST, "public 9.0"),
     ],
 )
+@pytest.mark.slow
 def test_constraints_overrides_and_the_index_strategy_apply(
     indexes, required, settings, expected, is_locked
 ) -> None:
@@ -268,6 +274,7 @@ def test_constraints_overrides_and_the_index_strategy_apply(
         ),
     ],
 )
+@pytest.mark.slow
 def test_a_changed_local_library_is_a_new_version(indexes, files, is_locked) -> None:
     module = "libs/acme/src/acme/__init__.py"
     save(indexes, {"shop.py": CODE, "libs/acme/pyproject.toml": LIBRARY + BACKEND, module: "'first'"} | files)
@@ -281,6 +288,7 @@ def test_a_changed_local_library_is_a_new_version(indexes, files, is_locked) -> 
 
 
 @pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.slow
 def test_a_git_source_is_built(indexes, tmp_path, is_locked) -> None:
     repository = tmp_path / "repository"
     write({f"{repository}/pyproject.toml": LIBRARY + BACKEND, f"{repository}/src/acme/__init__.py": "'git'"})
@@ -300,6 +308,7 @@ def test_a_git_source_is_built(indexes, tmp_path, is_locked) -> None:
 
 @pytest.mark.parametrize("is_locked", [False, True])
 @pytest.mark.parametrize("kind", ["index", "url"])
+@pytest.mark.slow
 def test_credentials_in_a_url_are_used_and_never_uploaded(indexes, tmp_path, kind, is_locked) -> None:
     direct = inline().replace('"acme"', '"acme @ LOGIN/acme-1.0-py3-none-any.whl"')
     save(
@@ -324,6 +333,7 @@ def test_pypi_is_searched_after_the_other_indexes_of_a_requirements_file(indexes
     assert [each["default"] for each in code().dependencies.project.settings["index"]] == [False, True]
 
 
+@pytest.mark.slow
 def test_each_platform_gets_its_private_wheel(indexes, tmp_path) -> None:
     save(indexes, {"shop.py": CODE, "pyproject.toml": (PROJECT + PINNED).replace("acme", "fast")})
     uv("lock")
@@ -335,6 +345,7 @@ def test_each_platform_gets_its_private_wheel(indexes, tmp_path) -> None:
         wheels_of(["fast==2.0"], code().dependencies.project, NEW, tmp_path)
 
 
+@pytest.mark.slow
 def test_an_integrations_source_folder_uses_its_settings(indexes, tmp_path) -> None:
     points = '[project.entry-points."thaiyyal.steps"]\nshop = "shop"\n'
     save(
@@ -346,6 +357,7 @@ def test_an_integrations_source_folder_uses_its_settings(indexes, tmp_path) -> N
     assert [each.name for each in wheels] == ["shop-1-py3-none-any.whl", "acme-1.0-py3-none-any.whl"]
 
 
+@pytest.mark.slow
 def test_an_integration_by_name_is_downloaded_with_the_credential_variables(
     indexes, tmp_path, monkeypatch
 ) -> None:
@@ -356,6 +368,7 @@ def test_an_integration_by_name_is_downloaded_with_the_credential_variables(
     assert [b"private 1.0" in content_of(each) for each in wheels] == [True, True]
 
 
+@pytest.mark.slow
 def test_an_integration_by_name_uses_the_indexes_of_the_project(indexes, tmp_path) -> None:
     save(indexes, {"pyproject.toml": PROJECT + PINNED})
     wheels = collector_for("wrapper", PackageIndex(tmp_path), Path()).wheels(
@@ -364,6 +377,7 @@ def test_an_integration_by_name_uses_the_indexes_of_the_project(indexes, tmp_pat
     assert sorted(each.name.split("-")[:2] for each in wheels) == [["acme", "1.0"], ["wrapper", "1.0"]]
 
 
+@pytest.mark.slow
 def test_a_local_wheel_takes_precedence_in_a_source_folder_with_settings(indexes, tmp_path) -> None:
     points = '[project.entry-points."thaiyyal.steps"]\nshop = "shop"\n'
     settings = PROJECT.replace("acme", "wrapper") + points + BACKEND + PINNED

@@ -138,9 +138,9 @@ class UvCommand:
         left_out = (*_INDEX_VARIABLES, *_PROJECT_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
         environment = {name: value for name, value in os.environ.items() if name not in left_out}
         environment |= self._pip_variables() | self._project_variables()
-        is_cached = environment.get("UV_NO_CACHE", "").lower() not in _TRUE
-        if not is_cached or not _has_uv_cache():  # `fetch_with_uv` reads the cache after uv has ended.
-            environment |= {"UV_NO_CACHE": "0", "UV_CACHE_DIR": str(self.scratch / "cache")}
+        if environment.get("UV_NO_CACHE", "").lower() in _TRUE or not _has_uv_cache():
+            environment["UV_CACHE_DIR"] = str(self.scratch / "cache")
+        environment["UV_NO_CACHE"] = "0"  # The wheels are read from the cache after uv has ended.
         if self._default_url():
             environment["UV_DEFAULT_INDEX"] = self._default_url()
         for name in _PATH_VARIABLES:  # uv runs in another folder
