@@ -19,6 +19,7 @@ from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signa
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.guards import unguarded
 from thaiyyal.workflows.stored_values import dump_arguments, refuse_masked, stored_copy
 from thaiyyal.workflows.undo_policies import prepare_compensation
@@ -245,6 +246,7 @@ class WorkflowContext:
 
     async def _await(self, call: _Prepared, function: _Function | None, field: str = "") -> Any:
         """Make a call, and convert its result to the return annotation of `function`."""
+        watch_gathered_call(self._run, call[0], sys._getframe())
         result = await self._run.call(*call)
         result = result[field] if field else result
         return (

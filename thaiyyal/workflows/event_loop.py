@@ -67,6 +67,7 @@ class WorkflowTask(asyncio.Task[Any]):
     is_listener = False  # It calls `ctx.signal` in a loop.
     is_seen = False  # Code has looked at it after it had ended.
     closes_generator = False
+    drop_result: Callable[[], None] | None = None  # See gathered_calls.py.
     signal = ""  # the step of the signal that it is handling
     call: tuple[CallSite, str] | None = None  # the site and the source line of the call that it waits for
 
@@ -85,6 +86,9 @@ class WorkflowTask(asyncio.Task[Any]):
 
     def cancel(self, msg: Any = None) -> bool:
         if super().done():
+            if (drop := self.drop_result) is not None:
+                self.drop_result = None
+                drop()
             return False  # asyncio would also mark the task's exception as retrieved.
         self._owner.activity.task_cancelling(self)
         return super().cancel(msg)

@@ -63,13 +63,13 @@ def undone(d):
     return d.module.undone
 
 
-def lose(d, error=None):
+def lose(d, error=None, undone_before=()):
     """Let a running write time out, and then end."""
     slow = d.dispatch("write")
     d.run()
     d.wait(5)
     d.run()
-    assert not undone(d)
+    assert undone(d) == list(undone_before)
     d.report(slow, error)
     d.run()
 
@@ -99,6 +99,26 @@ def test_a_result_that_arrives_just_after_the_timeout_is_compensated(drive):
     d.run(until=["undo"])  # The function ends while the compensation runs.
     assert (d.root.status, d.root.saga.outcome) == ("", "completed")
     assert (d.result(), undone(d)) == ("done", [("slow", "wrote slow")])
+    d.check_recordings()
+
+
+def test_a_gather_that_times_out_compensates_the_results_that_nothing_else_can_reach(drive):
+    d = drive(f"""{UNDO}
+    @workflow
+    async def main(ctx):
+        paired = ctx.with_policy(undo=undo)
+        own = asyncio.create_task(paired.call(write, "own"))
+        try:
+            await asyncio.wait_for(asyncio.gather(own, paired.call(write, "fast"), paired.call(write, "slow")), 5)
+        except TimeoutError:
+            await ctx.signal("go")
+            return own.result()
+    """)
+    d.begin()
+    d.do("write", "write")
+    lose(d, undone_before=[("fast", "wrote fast")])
+    d.signal("go")
+    assert (d.result(), undone(d)) == ("wrote own", [("fast", "wrote fast"), ("slow", "wrote slow")])
     d.check_recordings()
 
 

@@ -141,13 +141,17 @@ class FunctionFork:
         was_compensated = compensated_steps(self._timeline.record, self._timeline.definition.program)
         for at, event in self._results():
             call = history.calls[event.call]
-            if call.cancelled_after != NEVER and was_compensated(call.step, (event.call,)):
+            if NEVER < call.cancelled_after <= at and was_compensated(call.step, (event.call,)):
                 # The function never received this result, and must not receive it in the fork.
                 history.events[at] = CallEvent(int(EventKind.STOPPED), event.call, event.at)
         writes = [
             (at, event.call) for at, event in self._results() if self._writes(history.calls[event.call])
         ]
-        self._check_not_compensated([number for _, number in writes if number not in self._given])
+        # Unless it is changed, the function drops the results that it dropped before, as of a cancelled `gather`.
+        used = [
+            number for _, number in writes if is_changed or history.calls[number].cancelled_after == NEVER
+        ]
+        self._check_not_compensated([number for number in used if number not in self._given])
         history.origin_events = min(writes[-1][0] + 1 if writes else NEVER, self._owns_undos_from - 1)
         history.timers_left = {} if is_changed else history.timers_left
         # The function makes its latest unfinished calls itself, so that they get the values of the fork.
