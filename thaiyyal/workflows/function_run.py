@@ -12,7 +12,7 @@ import gc
 import heapq
 import random
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import Context
 from dataclasses import dataclass
 from types import FrameType
@@ -104,7 +104,9 @@ class FunctionRun:
         self.main: asyncio.Task[None] | None = None
         self.frame: FrameType | None = None  # The function's own frame retains its locals after it has ended.
         self._log: Log | None = None
-        self.activity: Final = TaskActivity(self.sites, self.loop, returns_signals=self.version > 1)
+        self.activity: Final = TaskActivity(
+            self.sites, self.loop, request.get("retried", ()), returns_signals=self.version > 1
+        )
         self.supervisor: Final = TaskSupervisor(
             self.sites, lambda text: self.report_log("stderr", text, {}), ends_function=self.version > 1
         )
@@ -281,25 +283,9 @@ class FunctionRun:
         else:
             self.new_cancellations.append([number, self.received])
 
-    def location_of(self, frame: FrameType | None) -> str:
-        """Return the innermost line of the user's code in a stack, as `file:line`."""
-        while frame is not None and frame.f_code.co_filename not in self.sites.own:
-            frame = frame.f_back
-        if frame is None:
-            return self.sites.location
-        return f"{self.sites.own.name_of(frame.f_code.co_filename)}:{frame.f_lineno}"
-
-    def frames_of(self, task: asyncio.Task[Any]) -> Iterator[FrameType]:
-        """Yield the frames of the user's code in a suspended task, outermost first."""
-        awaited: Any = task.get_coro()
-        while (frame := getattr(awaited, "cr_frame", None)) is not None:
-            if frame.f_code.co_filename in self.sites.own:
-                yield frame
-            awaited = awaited.cr_await
-
     def _waiting_location(self) -> str:
-        frames = [] if self.main is None else list(self.frames_of(self.main))
-        return self.location_of(frames[-1] if frames else None)
+        frames = [] if self.main is None else list(self.activity.frames_of(self.main))
+        return self.activity.location_of(frames[-1] if frames else None)
 
     # ---- timers
 
@@ -310,7 +296,10 @@ class FunctionRun:
 
     def start_timer(self, timer: asyncio.TimerHandle) -> None:
         """Make a timer of the event loop durable, as a call."""
-        location, self._timer_location = self._timer_location or self.location_of(sys._getframe()), ""
+        location, self._timer_location = (
+            self._timer_location or self.activity.location_of(sys._getframe()),
+            "",
+        )
         seconds = timer.when() - self.loop.now
         if self._is_abandoned:
             self._refuse()
@@ -367,6 +356,7 @@ class FunctionRun:
         self._has_returned, ended_at = True, self.received - 1
         self.activity.is_ending = True
         if not self._is_abandoned:
+            await self.activity.finish_retried_tasks(error)
             await self.loop.end_tasks(closes_generators=self.version > 1)
         error = self.supervisor.final_error(error)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
@@ -399,11 +389,11 @@ class FunctionRun:
             self.failure = StepFailed(f"{location}: {text}", code=code, retryable=False)
 
     def _forbid(self, frame: FrameType, problem: str) -> NoReturn:
-        self._abandon(self.location_of(frame), problem, "forbidden_call")
+        self._abandon(self.activity.location_of(frame), problem, "forbidden_call")
         raise _Abandoned
 
     def _interrupt(self, frame: FrameType | None, limit: str) -> None:
-        location = self.location_of(frame)
+        location = self.activity.location_of(frame)
         if location == self.sites.location:
             location = self._waiting_location()
         text = (

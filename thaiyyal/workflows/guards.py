@@ -19,14 +19,14 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from types import BuiltinFunctionType, FrameType, FunctionType, MethodType
 from typing import Any, Final
 
 from thaiyyal.workflows import asyncio_rules
 from thaiyyal.workflows.errors import NondeterminismError
-from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.event_loop import GatheringFuture, WorkflowLoop
 
 busy_s_max: Final = 2.0
 """The CPU time that a function may use between two events."""
@@ -133,7 +133,10 @@ def _audit(event: str, _: object) -> None:
 def _patches() -> list[Patch]:
     """Install the audit hook, and return the replacements for each module's namespace."""
     sys.addaudithook(_audit)
-    return [(vars(asyncio), asyncio_rules.FUNCTIONS)] + [
+    return [
+        (vars(asyncio), asyncio_rules.FUNCTIONS),
+        (vars(asyncio.tasks), {"_GatheringFuture": GatheringFuture}),
+    ] + [
         (
             vars(module),
             {
@@ -175,7 +178,7 @@ class Guards:
             asyncio._leave_task(self._outer_task.get_loop(), self._outer_task)
         asyncio._set_running_loop(self._loop)
         self._generator_hooks = sys.get_asyncgen_hooks()
-        sys.set_asyncgen_hooks(None, self._close_generator)
+        sys.set_asyncgen_hooks(self._loop.generators.setdefault, self._loop.close_generator)
         self._originals = [(names, {name: names[name] for name in patch}) for names, patch in self._patches]
         for names, patch in self._patches:
             names.update(patch)
@@ -207,10 +210,6 @@ class Guards:
         asyncio._set_running_loop(self._outer_loop)
         if self._outer_task is not None:
             asyncio._enter_task(self._outer_task.get_loop(), self._outer_task)
-
-    def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
-        if _running_loop() is self._loop:
-            self._loop.create_task(generator.aclose())
 
     def _check(self, _: int, frame: FrameType | None) -> None:
         if self._timer is None:  # A signal that was pending at the exit must not start the timer again.

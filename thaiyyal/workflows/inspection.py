@@ -74,8 +74,8 @@ def replay(
 def describe_tasks(run: FunctionRun) -> list[list[list[Any]]]:
     """Describe the tasks of an idle function, oldest first."""
     values = _PlainValues(run)
-    stacks = [list(run.frames_of(task)) for task in run.loop.tasks if task is not run.main]
-    own = list(run.frames_of(run.main)) if run.main is not None else []
+    stacks = [list(run.activity.frames_of(task)) for task in run.loop.tasks if task is not run.main]
+    own = list(run.activity.frames_of(run.main)) if run.main is not None else []
     stacks.insert(0, own or ([] if run.frame is None else [run.frame]))
     return [
         [values.frame(frame) for frame in frames[-frames_max:]]

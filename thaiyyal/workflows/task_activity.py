@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Coroutine
+from collections.abc import Collection, Coroutine, Iterator
 from types import FrameType
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from thaiyyal.workflows.call_sites import CallSite, CallSites
 from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
+from thaiyyal.workflows.failures import RestartRequested
 from thaiyyal.workflows.task_lines import task_lines
 
 SIGNAL_TYPE: Final = "wait_signal"
@@ -28,11 +29,12 @@ class _CutOff(NamedTuple):
 class TaskActivity:
     """Tracks the call and the signal that each task is busy with."""
 
-    def __init__(self, sites: CallSites, loop: WorkflowLoop, *, returns_signals: bool) -> None:
+    def __init__(
+        self, sites: CallSites, loop: WorkflowLoop, retried: Collection[int], *, returns_signals: bool
+    ) -> None:
         self._sites, self._loop, self._lines = sites, loop, task_lines(sites)
         self._returns_signals = returns_signals
-        self.retried: Collection[int] = ()
-        """The calls that had failed before the execution was retried."""
+        self._retried = set(retried)  # the calls that had failed before the execution was retried
         self._retrying: list[WorkflowTask] = []
         self.is_ending = False
         """Whether the function has ended, or is unwinding for a restart or for the exception of a task."""
@@ -45,7 +47,7 @@ class TaskActivity:
         while frame is not None and frame.f_code.co_filename not in self._sites.own:
             frame = None if frame.f_code is WorkflowLoop.run_until_idle.__code__ else frame.f_back
         if frame is not None:
-            task.location = self._location(frame)
+            task.location = self.location_of(frame)
             task.is_discarded = (frame.f_code.co_filename, frame.f_lineno) in self._lines.discarding
 
     def signal_requested(self, wait: Coroutine[Any, Any, Any], frame: FrameType | None) -> None:
@@ -67,7 +69,7 @@ class TaskActivity:
         if not isinstance(task, WorkflowTask):
             return await future
         task.call = site, location
-        if number in self.retried:
+        if number in self._retried:
             self._retrying.append(task)
         try:
             result = await future
@@ -81,12 +83,12 @@ class TaskActivity:
                 self._held[number] = task
         return result
 
-    async def finish_retried_tasks(self) -> None:
+    async def finish_retried_tasks(self, error: BaseException | None) -> None:
         """Let the tasks whose call is retried run until they end, or wait for something other than a step or child.
 
         A retry has the other results at once, so the function could otherwise end before such a call has run again.
         """
-        for task in self._retrying:
+        for task in self._retrying if error is None or isinstance(error, RestartRequested) else ():
             while (
                 task.call is not None and task.call[0].method in ("call", "child") and not task.cancelling()
             ):
@@ -130,7 +132,7 @@ class TaskActivity:
         location, library_call = "", ""
         while (frame := getattr(awaited, "cr_frame", None)) is not None:
             if frame.f_code.co_filename in self._sites.own:
-                location, library_call = self._location(frame), ""
+                location, library_call = self.location_of(frame), ""
             elif frame.f_globals.get("__package__") == "asyncio":
                 library_call = frame.f_code.co_qualname
             awaited = awaited.cr_await
@@ -147,5 +149,18 @@ class TaskActivity:
         step = self._sites.timer.id if library_call == "sleep" else ""
         return _CutOff(location or task.location or self._sites.location, step, signal)
 
-    def _location(self, frame: FrameType) -> str:
+    def location_of(self, frame: FrameType | None) -> str:
+        """Return the innermost line of the user's code in a stack, as `file:line`."""
+        while frame is not None and frame.f_code.co_filename not in self._sites.own:
+            frame = frame.f_back
+        if frame is None:
+            return self._sites.location
         return f"{self._sites.own.name_of(frame.f_code.co_filename)}:{frame.f_lineno}"
+
+    def frames_of(self, task: asyncio.Task[Any]) -> Iterator[FrameType]:
+        """Yield the frames of the user's code in a suspended task, outermost first."""
+        awaited: Any = task.get_coro()
+        while (frame := getattr(awaited, "cr_frame", None)) is not None:
+            if frame.f_code.co_filename in self._sites.own:
+                yield frame
+            awaited = awaited.cr_await

@@ -18,6 +18,7 @@ the receiver of the result is Python code), `seed`, `started_at`, and the histor
 - `generated`: the records from earlier responses. `thaiyyal-node replay` adds those of the original execution as
   `generated_before`, which the function uses and reports as new.
 - `has_ended`: whether one of them has reported an outcome.
+- `retried`: the calls that had failed before the execution was retried.
 - `python`: that of the latest response, or "" if it was not recorded.
 
 The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
