@@ -89,6 +89,12 @@ class WorkflowContext:
     @overload
     def call(self, step: str, /, **fields: Any) -> _Call[Any]: ...
     @overload
+    def call(
+        self, step: Callable[..., _Call[_R]], /, *args: Any, connection: str, **more: Any
+    ) -> _Call[_R]: ...
+    @overload
+    def call(self, step: Callable[..., _R], /, *args: Any, connection: str, **more: Any) -> _Call[_R]: ...
+    @overload
     def call(  # type: ignore[overload-overlap]
         self, step: _ContextFirst[_P, _Call[_R]], /, *args: _P.args, **kwargs: _P.kwargs
     ) -> _Call[_R]: ...
@@ -118,6 +124,8 @@ class WorkflowContext:
 
     @overload
     def undo(self, step: str, /, **fields: Any) -> Awaitable[None]: ...
+    @overload
+    def undo(self, step: _Function, /, *args: Any, connection: str, **more: Any) -> Awaitable[None]: ...
     @overload
     def undo(
         self, step: _ContextFirst[_P, object], /, *args: _P.args, **kwargs: _P.kwargs

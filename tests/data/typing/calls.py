@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any, assert_type
 
-from thaiyyal import StepContext, WorkflowContext, step_type, workflow
+from thaiyyal import Connection, StepContext, WorkflowContext, step_type, workflow
 
 
 @step_type("plain")
@@ -41,6 +41,20 @@ def untyped_input(value, order: int) -> str:
     return ""
 
 
+class Crm(Connection):
+    url: str
+
+
+@step_type("connected")
+async def connected(*, connection: Crm, order: int = 1) -> str:
+    return ""
+
+
+@step_type("connected_first")
+def connected_first(ctx: StepContext, *, connection: Crm | None = None, order: int = 1) -> str:
+    return ""
+
+
 @workflow("child")
 async def child(ctx: WorkflowContext, order: int, amount: float = 1) -> str:
     return ""
@@ -61,6 +75,16 @@ async def parent(ctx: WorkflowContext, unknown: Any) -> None:
     await ctx.call(untyped_input, order=1)  # error
     await ctx.with_policy(queue="a").call(last, order="1")  # plugin
     ctx.undo(first, order="1")  # plugin
+
+    assert_type(await ctx.call(connected, connection="crm"), str)
+    assert_type(await ctx.call(connected_first, connection="crm"), str)
+    assert_type(await ctx.call(connected_first), str)
+    await ctx.undo(connected, connection="crm")
+    await ctx.undo(connected_first, connection="crm")
+    await ctx.call(connected)  # error
+    await ctx.call(connected, connection=1)  # error
+    await ctx.call(connected, connection="crm", order="1")  # plugin
+    await ctx.call(connected, connection=Crm(url=""))  # plugin
 
     assert_type(await ctx.call(plain, order=1, amount=2), str)
     abs(await ctx.call(plain, order=1))  # error
