@@ -236,6 +236,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/editor.md
           - reference/workflow-validation.md
           - reference/project.md
+          - reference/data-files.md
           - reference/package-indexes.md
           - reference/git.md
           - reference/deleting.md

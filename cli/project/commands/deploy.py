@@ -1,7 +1,8 @@
 """Deploy the workflows in Python files to a cluster.
 
-PATH is a Python file, or a folder of them. Each file is stored with the local modules that it imports and with its
-dependencies, and each `@workflow` in it is registered. Running executions finish on the code that they started with.
+PATH is a Python file, or a folder of them. Each file is stored with its local modules, data files and dependencies, and
+each `@workflow` in it is registered. Running executions finish on the code that they started with. After a Python
+upgrade, this command also adds the missing wheels to the stored versions.
 
 Declare dependencies in a `# /// script` block in the file, or in a pyproject.toml or requirements.txt. Your uv
 indexes, sources and lock file apply. To deploy a project, use `thaiyyal-node apply`.
