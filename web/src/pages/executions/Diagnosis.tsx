@@ -63,6 +63,7 @@ const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 const IN_DOUBT_SENTENCE = /\. The write .* in doubt and may have taken effect\.$/
 
 const UPSTREAM_WAIT_CODES = new Set(["steps_before", "join"]) // These steps wait for others, whose reasons are more useful.
+const LEFTOVER_CODES = new Set(["task_cut_off", "signals_unread"])
 const CONNECTION_ERROR_CODES = new Set(["connection_failed", "connection_missing"])
 /** Reasons that block the whole execution have no code, so a budget is recognized by its text. */
 const BY_BUDGET = /^the budgets? /
@@ -114,12 +115,17 @@ function Reasons({
   const writes = data?.writes?.filter(({ execution_id }) => !isBlocked || execution_id !== execution.id)
   const isInDoubt = !!writes?.some(({ in_doubt }) => in_doubt)
   const inDoubt = <InDoubtItems writes={writes} execution={execution.id} mayResolve />
-  const onlyNotes = (refusals.length > 0 || isInDoubt) && (
-    <div className="why" role="status" aria-label={isInDoubt ? "In-doubt writes" : "Access denials"}>
+  const leftovers = (data?.reasons ?? [])
+    .filter(({ code }) => LEFTOVER_CODES.has(code))
+    .map(({ text }) => <li key={text}>{text}</li>)
+  const notesLabel = isInDoubt ? "In-doubt writes" : refusals.length ? "Access denials" : "Unfinished work"
+  const onlyNotes = (refusals.length > 0 || isInDoubt || leftovers.length > 0) && (
+    <div className="why" role="status" aria-label={notesLabel}>
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
         {inDoubt}
         {refusals}
+        {leftovers}
       </ul>
     </div>
   )
@@ -151,6 +157,7 @@ function Reasons({
           </li>
           {inDoubt}
           {refusals}
+          {leftovers}
         </ul>
       </div>
     )
