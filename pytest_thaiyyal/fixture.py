@@ -27,6 +27,7 @@ from thaiyyal import files, workflows
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, to_data
 from thaiyyal.contract.invocation import hint_of
 from thaiyyal.models import ExecutionFailed, parse_execution
+from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.call_sites import step_declaration
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.stored_values import load_value
@@ -83,6 +84,8 @@ class Workflows:
             context = context if compiled.bind is None else compiled.bind(context)
         except (RequestInvalid, TooLarge) as error:
             fail(f"the inputs of workflow {workflow_id} are invalid: {problems_text(error)}")
+        if compiled.types is not None and (refusal := _refusal_of_code(workflow_id, None, context)):
+            fail(f"the inputs of workflow {workflow_id} are invalid: {refusal}")
         execution_id, limit_s = f"{next(self._numbers):026x}", compiled.control.max_execution_time_s or 0.0
         options = StartOptions(is_test=True)
         runner.world.apply(
@@ -195,8 +198,13 @@ class ExecutionHandle:
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""
         __tracebackhide__ = True
-        value = codec.encode(_to_value(payload, "payload"))
-        self._apply(signal_command(self._world.state, self._live(), name, value))
+        x, value = self._live(), codec.encode(_to_value(payload, "payload"))
+        command = signal_command(self._world.state, x, name, value)
+        if self._runner.plans[x.plan].definition.types and (
+            refusal := _refusal_of_code(x.workflow_id, name, value)
+        ):
+            fail(f"signal {name} was not accepted: {refusal}")
+        self._apply(command)
 
     def approve(self, name: str | None = None, /, *, by: str | None = None, **fields: Any) -> None:
         """Approve the first waiting approval, or the one with this name.
@@ -281,6 +289,13 @@ def _is_json(value: Any) -> bool:
     if type(value) is dict:
         return all(type(key) is str and _is_json(each) for key, each in value.items())
     return all(map(_is_json, value)) if type(value) is list else type(value) in (str, int, bool, NoneType)
+
+
+def _refusal_of_code(workflow_id: str, signal: str | None, value: bytes | None) -> str:
+    """Return why a node would refuse the payload of a signal, or else the inputs of a start, or ""."""
+    declared = workflows.registered().get(workflow_id)
+    found = declared and refusal_of(declared, signal, {} if value is None else to_plain(codec.decode(value)))
+    return ": ".join(filter(None, found or ()))
 
 
 def _to_value(value: Any, name: str) -> Value:

@@ -116,15 +116,20 @@ def json_or_text(text: str) -> Any:
 
 def json_value(text: str, option: str) -> Any:
     """Parse an option that takes JSON, `@FILE`, or `-` for standard input. Invalid inline JSON ends the command."""
+    return json_argument(text, option).value
+
+
+def json_argument(text: str, option: str) -> ParsedArgument:
+    """Do `json_value`, and also return the text that was parsed."""
     if text == "-":
         text = "@-"
     if text.startswith("@"):
         given = _value_in(text[1:])
         if given.value is given.text:
             click.echo(f"{text[1:]} is not valid JSON, so it is sent as text", err=True)
-        return given.value
+        return given
     try:
-        return _json(text)
+        return ParsedArgument(_json(text), text)
     except (ValueError, RecursionError) as error:
         raise click.BadParameter(f"is not JSON: {error}", param_hint=option) from None
 

@@ -208,7 +208,22 @@ def apply_declared_types(inputs: InputPairs | None, workflow: Any) -> dict[str, 
     if not inputs:
         return inputs
     strings = _inputs_of_type(workflow, "string")
+    others = (f"{json.dumps(name)}:{text}" for name, text in inputs.texts.items() if name not in strings)
+    refuse_rounded_decimals(f"{{{','.join(others)}}}", workflow)
     return inputs | {name: text for name, text in inputs.texts.items() if name in strings}
+
+
+def refuse_rounded_decimals(text: str, workflow: Any, signal: str | None = None) -> None:
+    """End the command if parsing has rounded a `Decimal` in JSON text: the payload of `signal`, or else the inputs."""
+    if not isinstance(workflow, dict) or "types" not in workflow:
+        return
+    from node.language.inputs import parse_types
+    from node.language.rounded_numbers import rounded_decimal, with_visible_rounding
+
+    value = with_visible_rounding(text.encode(errors="replace"))
+    types = None if value is None else parse_types(workflow["types"], workflow.get("nodes"))
+    if types is not None and (issue := rounded_decimal(types, signal, value)):
+        raise click.UsageError(issue.message)
 
 
 def parse_workflow_ref(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:

@@ -47,7 +47,7 @@ def language_compiler(
             raise _to_client_error(error) from error
         control = plan.control()
         Program(control)  # Raises for an inconsistent plan, which must not reach the log.
-        bind = _binder(definition) if definition.inputs else None
+        bind = _binder(definition) if definition.inputs or definition.types else None
         return CompiledDefinition(
             plan.hash,
             definition.canonical,
@@ -67,6 +67,7 @@ def language_compiler(
             python_steps(plan),
             edge_input_usage_by_step(plan),
             *_findings(plan),
+            definition.types,
         )
 
     return compile_payload

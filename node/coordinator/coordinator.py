@@ -19,6 +19,7 @@ from node.coordinator.definition_cache import CompileFunction, DefinitionCache
 from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
 from node.coordinator.leader.admission.starts import StartHandler
+from node.coordinator.leader.admission.type_checks import TypeChecks
 from node.coordinator.leader.cluster_admin import ClusterAdmin
 from node.coordinator.leader.command_log import CommandLog, RaftLog
 from node.coordinator.leader.dependents import DependentFinder
@@ -149,6 +150,7 @@ class Coordinator:
         )
         self.signal_steps = SignalSteps(self.replica)
         self.signal_cipher = SignalCipher(self.replica)
+        self.type_checks = TypeChecks(self.replica, self.definition_cache, self.signal_steps)
 
         # Workflows and starts
         self.definitions = DefinitionStore(
@@ -173,6 +175,7 @@ class Coordinator:
             self.replica, self.authorizer, leader.dispatcher.sandbox_rules
         )
         self.starts = StartHandler(
+            type_checks=self.type_checks,
             signal_steps=self.signal_steps,
             replica=self.replica,
             stores=self.stores,
@@ -206,6 +209,7 @@ class Coordinator:
             approvers=self.approvers,
         )
         self.signals = SignalHandler(
+            type_checks=self.type_checks,
             replica=self.replica,
             leadership=leader.leadership,
             admission=leader.admission,

@@ -22,6 +22,7 @@ from node.coordinator.remote_step_types import PythonStep
 from node.errors import Conflict, Problem
 from node.feature_requirements import FeatureRequirement
 from node.language.analysis.state_uses import StateUse
+from node.language.declared_types import DeclaredTypes
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification
 from node.language.messages import ControlPlan
 from node.language.packages.pins import NO_PACKAGES, Packages, missing_package_message, pins_in
@@ -52,6 +53,7 @@ class CompiledDefinition:
     takes: Mapping[str, EdgeInputUsage] = field(default_factory=dict)
     mistakes: tuple[Problem, ...] = ()  # They refuse a new definition, but a stored one still runs.
     warnings: tuple[Problem, ...] = ()
+    types: DeclaredTypes | None = None
 
 
 T = TypeVar("T")

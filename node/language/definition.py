@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
+from node.language.declared_types import DeclaredTypes
 from node.language.errors import WorkflowError
 from node.language.policies.policy import NO_POLICY, WorkflowPolicy, code_labels
 from node.language.steps.base import Step, StepParameters, StepType
@@ -63,6 +64,9 @@ class InputSpec:
     choices: tuple[Value, ...] = ()  # Allowed strings or numbers. For an array, the allowed elements.
     format: str | None = None  # For strings: lines | date | datetime
     new_keys: tuple[str, ...] = ()  # The keys of `inputs.LEVEL2_KEYS` that the declaration uses.
+    types: DeclaredTypes | None = (
+        None  # If set, it has the input's schema, and `type` only selects a form field.
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +108,7 @@ class Definition:
     limits: WorkflowPolicy = NO_POLICY
     classification: DeclaredClassification = NO_CLASSIFICATION
     packages: tuple[str, ...] = ()  # The sorted pins of the packages that its steps use.
+    types: DeclaredTypes | None = None  # Only a code workflow has them.
 
     def parameters_of(self, step: Step) -> tuple[str, StepParameters] | None:
         """Return the name and parameters of the custom function that a step runs, or None for other steps."""

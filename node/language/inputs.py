@@ -11,9 +11,10 @@ from typing import Any, Final
 import msgspec
 
 from node.language.datetimes import is_date_time, without_zone_name
+from node.language.declared_types import DeclaredTypes, steps_max
 from node.language.definition import Definition, InputSpec, LoadError, ValidationIssue
 from node.language.input_names import misspelled_inputs
-from node.language.v2.steps.code import function_version, is_code_step
+from node.language.v2.steps.code import CODE, function_version, is_code_step
 from node.language.values import Bytes, Value, from_json, json_form, with_floats
 
 inputs_max: Final = 1000
@@ -27,6 +28,7 @@ LEVEL2_KEYS: Final = ("title", "choices", "format")
 In version 1, `inputs` with a key outside `_LEVEL1_KEYS` is not a declaration. Existing workflows rely on that.
 """
 _CHOICES_SHOWN_MAX: Final = 10
+_STORED_STEPS_MAX: Final = 100  # Every task binds the stored inputs, and the function checks them in full.
 _HINTS_MAX: Final = 20  # Only this many problems get a spelling suggestion, because the search is slow.
 TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
@@ -53,7 +55,19 @@ def is_input_declaration(data: Any) -> bool:
     )
 
 
-def parse_inputs(data: Any) -> dict[str, InputSpec]:
+def parse_types(data: Any, nodes: Any) -> DeclaredTypes | None:
+    """Parse the `types` of a payload, which count only if it has a `code` step. Raises `LoadError`."""
+    if data is None or type(nodes) is not list:
+        return None
+    if not any(isinstance(node, dict) and node.get("type") == CODE for node in nodes):
+        return None
+    try:
+        return msgspec.convert(data, DeclaredTypes, strict=False)
+    except (msgspec.ValidationError, RecursionError) as error:
+        raise LoadError(f"types: {error}", [ValidationIssue("types", str(error))]) from None
+
+
+def parse_inputs(data: Any, types: DeclaredTypes | None = None) -> dict[str, InputSpec]:
     """Parse `{"name": {"type", "required", "default", …}}`. Raises `LoadError` with every problem."""
     if not isinstance(data, dict):
         raise LoadError("inputs must be an object", [ValidationIssue("inputs", "must be an object")])
@@ -66,12 +80,17 @@ def parse_inputs(data: Any) -> dict[str, InputSpec]:
     }
     if problems:
         raise LoadError(f"{problems[0].path}: {problems[0].message}", problems)
-    return specs
+    return {
+        name: replace(spec, types=types) if types is not None and name in types.inputs else spec
+        for name, spec in specs.items()
+    }
 
 
 class _InputsOfPayload(msgspec.Struct):
     language: Any = 1
     inputs: Any = None
+    types: Any = None
+    nodes: msgspec.Raw = msgspec.Raw(b"null")
 
 
 @lru_cache(64)
@@ -79,7 +98,11 @@ def declared_inputs_of(payload: bytes) -> Mapping[str, InputSpec]:
     """Return the inputs that a stored definition declares, without compiling it."""
     try:
         tree = msgspec.json.decode(payload, type=_InputsOfPayload)
-        return parse_inputs(tree.inputs) if tree.language == 2 or is_input_declaration(tree.inputs) else {}
+        if tree.language != 2:
+            return parse_inputs(tree.inputs) if is_input_declaration(tree.inputs) else {}
+        return parse_inputs(
+            tree.inputs, tree.types and parse_types(tree.types, msgspec.json.decode(tree.nodes))
+        )
     except (msgspec.DecodeError, LoadError):
         return {}
 
@@ -181,6 +204,11 @@ def describe_mismatch(spec: InputSpec, value: Value) -> str:
     The message ("must be …") is meant to follow the field's name. It never contains the value, which may be
     confidential.
     """
+    if spec.types is not None:
+        found = spec.types.mismatch(spec.types.inputs[spec.name], value)
+        return (
+            "" if found is None else f"at {spec.name}{found.path} {found.text}" if found.path else found.text
+        )
     if not _fits(spec, value):
         return f"must be of type {spec.type}, not {kind_of(value)}"
     if spec.format == "date" and not _is_date(value):
@@ -260,7 +288,7 @@ def bind_inputs(
     for spec in definition.inputs.values():
         if spec.name in bound:
             value = bound[spec.name]
-            if _fits(spec, value) and (not spec.new_keys or spec.name in unread):
+            if spec.types is not None or (_fits(spec, value) and (not spec.new_keys or spec.name in unread)):
                 continue
             if value is None and spec.has_default and spec.default is None:
                 continue  # Workers receive a null default as an explicit value.
@@ -273,6 +301,35 @@ def bind_inputs(
             bound[spec.name] = spec.default
         elif spec.required and all(each.path != f"inputs.{spec.name}" for each in problems):
             problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} is required"))
+    if definition.types is not None and not (is_stored and (unread or "batch" in bound)):
+        steps = _STORED_STEPS_MAX if is_stored else steps_max
+        known = {each.path for each in problems}
+        problems += [
+            each for each in type_problems(definition.types, bound, steps, unread) if each.path not in known
+        ]
     if problems:
         raise InputsInvalid(problems)
     return bound
+
+
+def type_problems(
+    types: DeclaredTypes, inputs: dict[str, Value], steps: int, unread: Collection[str] = ()
+) -> list[ValidationIssue]:
+    """Return why inputs do not have the types that their function declares. See `bind_inputs` for `unread`."""
+    named = [name for name in types.inputs if name in inputs]
+    found = {
+        name + mismatch.path: mismatch.text
+        for name in named
+        if (mismatch := types.mismatch(types.inputs[name], inputs[name], max(steps // len(named), 1)))
+        and (name not in unread or (mismatch.expected and not mismatch.path))
+    }
+    # A test run or a fork can bring a whole batch.
+    is_item = not found and not unread and "batch" not in inputs
+    if is_item and types.start is not None and (mismatch := types.mismatch(types.start, inputs, steps)):
+        found[mismatch.path.removeprefix(".")] = mismatch.text
+    return [
+        ValidationIssue(f"inputs.{path}", f"input {path!r} {text}")
+        if path
+        else ValidationIssue("inputs", f"the object of the inputs {text}")
+        for path, text in found.items()
+    ]

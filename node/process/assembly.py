@@ -15,6 +15,7 @@ from typing import Final
 from node.api.auth.authentication import SessionSource, TokenSource
 from node.api.auth.policy_checks import PolicyChecker
 from node.api.server import ChangeRequestHandler
+from node.api.shared.function_access import DeployedFunctions
 from node.api.shared.function_replays import FunctionReplayer
 from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
@@ -209,6 +210,7 @@ class NodeAssembly:
         )
         if coordinator is not None:
             coordinator.singleton(FunctionReplayer).node = self.context
+            coordinator.type_checks.access = DeployedFunctions(coordinator)
         if default is None:
             self.context.partition_calls.serve_relays(self.context, leader_request_types())
         for name, kind in background_services():

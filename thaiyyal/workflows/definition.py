@@ -9,6 +9,7 @@ from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.contract.introspection import describe_parameters
 from thaiyyal.contract.type_hints import Json
 from thaiyyal.workflows.annotation_checks import check_annotations
+from thaiyyal.workflows.arrivals import declared_types
 from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
@@ -75,6 +76,7 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
     optional = {
         "description": read_docstring(inspect.getdoc(declared.function) or "").summary,
         "inputs": inputs,
+        "types": declared_types(declared),
         "policy": with_seconds(dict(declared.policy or {})),
         "subject": declared.subject,
     }
@@ -105,6 +107,9 @@ def _input(parameter: inspect.Parameter, schema: Json) -> Json:
     if "null" in kinds and parameter.default is not None:
         return found  # A typed input accepts null only if that is its default.
     kinds = [each for each in kinds if each != "null"]
+    if schema.get("format") == "decimal":  # Forms and `-i` then send the digits as they were typed.
+        kinds = ["string"]
+        found |= {} if found.get("default") is None else {"default": str(found["default"])}
     if schema.get("x-file") or len(kinds) == 1:
         found["type"] = "bytes" if schema.get("x-file") else _INPUT_TYPES[kinds[0]]
     if schema.get("format") in _FORMATS:

@@ -17,18 +17,29 @@ Examples:
 
 from __future__ import annotations
 
+import re
+from typing import Any, Final
+
 import click
 
 from cli.common.approval_options import change_request_options
-from cli.common.files import json_value
+from cli.common.files import json_argument
 from cli.common.node_calls import call_node
-from cli.common.options import InputPairs, apply_registered_types, json_option, node_option, parse_pairs
+from cli.common.options import (
+    InputPairs,
+    apply_registered_types,
+    json_option,
+    node_option,
+    parse_pairs,
+    refuse_rounded_decimals,
+)
 from cli.common.read_options import why_option
 from cli.executions.forks import iteration_option
 from cli.ui.output import note, out_console, print_json, status_text
-from thaiyyal.client import Client, Execution
+from thaiyyal.client import ApiError, Client, Execution
 
 PARENT = "executions"
+_MANY_DIGITS: Final = re.compile(r"[0-9.]{17}")
 
 
 @click.command()
@@ -70,7 +81,7 @@ def command(
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    value = json_value(payload, "--payload")
+    value, text = json_argument(payload, "--payload")
     if path and not step:
         if not name.startswith("approval:"):
             raise click.UsageError("--path needs --step, unless the signal is named approval:STEP")
@@ -83,6 +94,8 @@ def command(
     async def request(client: Client) -> Execution:
         workflow = execution_id.partition("/")[0]
         inputs = await apply_registered_types(client, workflow, None, pairs) if pairs else {}
+        if _MANY_DIGITS.search(text) and (definition := await _definition(client, execution_id)):
+            refuse_rounded_decimals(text, definition, name)
         return await client.signal(
             execution_id,
             name,
@@ -109,3 +122,14 @@ def command(
         if signal["taken"]
         else f"stored until a step waits for it{waits}"
     )
+
+
+async def _definition(client: Client, receiver: str) -> Any:
+    """Return the definition of the workflow that receives a signal, or None if it cannot be read."""
+    try:
+        if "/" in receiver:
+            return (await client.get_workflow(receiver.partition("/")[0])).payload
+        execution = await client.get(receiver)
+        return (await client.get_workflow(execution.workflow_id, version=execution.workflow_version)).payload
+    except ApiError:  # The signal reports its own error, and needs no permission to read.
+        return None

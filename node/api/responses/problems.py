@@ -236,6 +236,11 @@ CATALOGUE: Final[Mapping[str, ProblemKind]] = {
     "signal_unknown": ProblemKind(
         422, "Unknown signal", "Correct the name. The error lists the valid signal names."
     ),
+    "signal_invalid": ProblemKind(
+        422,
+        "Invalid signal payload",
+        "Send the type that the workflow declares. The execution is still waiting.",
+    ),
     "catalogue_refused": ProblemKind(
         422, "The catalogue was rejected", "Fix the catalogue or the access to it, then try again."
     ),

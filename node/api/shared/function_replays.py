@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 
 from node.caller import acting_as
 from node.cluster.classified_data import classified_data
+from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.leader.workers.task_builder import workflow_for_steps
 from node.coordinator.state.executions.execution import Execution
 from node.errors import Conflict, Unavailable
@@ -121,10 +123,10 @@ class FunctionReplayer:
         packages = self._leader.state.packages.catalog
         pinned = {pin: packages[pin] for pin in pins_in(definition) if pin in packages}
         async with self._slots:
-            stored = await self._without_tenant_encryption(x.tenant, stored)
+            stored = await self.without_tenant_encryption(x.tenant, stored)
             locks = sorted(await asyncio.to_thread(key_scopes_in, stored))
             seeds = {} if new_key is None else {new_key.id: new_key.seed}
-            keys = await self._class_keys(x.tenant, locks, seeds)
+            keys = await self.class_keys(x.tenant, locks, seeds)
             if isinstance(keys, str):
                 text = f"the function has read data that is no longer available: {keys}"
                 return FunctionReplay(error=StepError(DATA_ERASED, text, None, retryable=False), mask=keys)
@@ -164,23 +166,28 @@ class FunctionReplayer:
         )
         return FunctionReplay(found.outcome, error, tasks, masked)
 
-    async def _without_tenant_encryption(self, tenant: str, stored: bytes) -> bytes:
+    async def without_tenant_encryption(self, tenant: str, stored: bytes) -> bytes:
         """Return the value with its payloads loaded, and with only its classified parts still encrypted."""
+        size = len(stored)
         payloads = {
             each.hash: from_store(
                 b"".join([chunk async for chunk in self.node.payloads.read(each.hash, tenant)])
             )
-            for each in set(await asyncio.to_thread(find_references, stored))
+            for each in set(await offload_if_large(size, partial(find_references, stored)))
         }
         if payloads:
             stored = await asyncio.to_thread(replace_references, stored, lambda each: payloads[each.hash])
         cipher = self.node.vault.encryptor(tenant)
         try:
-            return stored if cipher is None else await asyncio.to_thread(cipher.decrypt, stored)
+            return (
+                stored
+                if cipher is None
+                else await offload_if_large(len(stored), partial(cipher.decrypt, stored))
+            )
         except DecryptionFailed as error:
             raise Unavailable(f"a value cannot be read: {error}") from None
 
-    async def _class_keys(
+    async def class_keys(
         self, tenant: str, locks: list[KeyScope], seeds: dict[bytes, bytes]
     ) -> ClassKeys | str | None:
         """Return the node's own keys for the locks, or the mask of data that is erased or retained only for a hold."""

@@ -55,7 +55,8 @@ _ELEMENT_KEYS: Final = {
 
 def check_keys(definition: Definition, tree: Mapping[str, Any]) -> Iterator[ValidationIssue]:
     """Report the keys that would be ignored. `tree` is the parsed payload."""
-    yield from _unknown("", tree, WORKFLOW, WORKFLOW_METADATA, _WORKFLOW_ADVICE)
+    metadata = WORKFLOW_METADATA if definition.types is None else WORKFLOW_METADATA | {"types"}
+    yield from _unknown("", tree, WORKFLOW, metadata, _WORKFLOW_ADVICE)
     for step, node in zip(definition.steps, tree.get("nodes") or (), strict=False):
         if not isinstance(node, dict):
             continue

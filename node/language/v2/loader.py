@@ -12,8 +12,9 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from node.language.classification.declarations import read_classification
+from node.language.declared_types import DeclaredTypes
 from node.language.definition import ALWAYS_PORT, Definition, FlowEdge, InputSpec, LoadError, ValidationIssue
-from node.language.inputs import parse_inputs
+from node.language.inputs import parse_inputs, parse_types
 from node.language.loading.type_inference import infer_type
 from node.language.messages import StepPolicy
 from node.language.packages.pins import Packages, missing_integration_hint, package_step_hint, step_names
@@ -142,13 +143,22 @@ class _Loader:
         if not self.problems:
             steps = with_exact_calls(steps, self.custom_types)
             flows = tuple(_with_always_port(edge, steps[seen[edge.source]]) for edge in flows)
-        inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
+        (inputs, types), limits = self.inputs(tree), self.limits(tree.get("policy"))
         self.problems += find_label_conflicts(limits.labels, steps)
         classification = read_classification(tree, steps, self.problems)
         if wrong := tuple(validate_facts(tree.get("facts"), steps, flows, inputs)):
             classification = replace(classification, problems=classification.problems + wrong)
         return Definition(
-            2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits, classification
+            2,
+            workflow_id or "",
+            steps,
+            flows,
+            inputs,
+            self.types,
+            canonical,
+            limits,
+            classification,
+            types=types,
         )
 
     def limits(self, policy: Any) -> WorkflowPolicy:
@@ -171,14 +181,13 @@ class _Loader:
             return []
         return value
 
-    def inputs(self, declared: Any) -> Mapping[str, InputSpec]:
-        if declared is None:
-            return {}
+    def inputs(self, tree: Mapping[str, Any]) -> tuple[Mapping[str, InputSpec], DeclaredTypes | None]:
         try:
-            return parse_inputs(declared)
+            types = parse_types(tree.get("types"), tree.get("nodes"))
+            return {} if tree.get("inputs") is None else parse_inputs(tree["inputs"], types), types
         except LoadError as error:
             self.problems += error.problems
-            return {}
+            return {}, None
 
     # --- nodes
 

@@ -330,14 +330,14 @@ def test_unions_named_tuples_and_derived_fields_keep_their_types(drive):
             return [paid, Declined("no"), None]
         @workflow
         async def main(ctx):
-            try:
-                await ctx.signal("ambiguous", Declined | Blocked)
-            except StepFailed as error:
-                return [error.code, repr(await ctx.call(pay))]
+            return [repr(await ctx.signal("ambiguous", Declined | Blocked | int)), repr(await ctx.call(pay))]
     """)
     d.begin()
     d.signal("ambiguous", {"reason": "no"})
-    assert d.result() == ["invalid_data", "[Paid(at=Point(x=1.0), fee=2), Declined(reason='no'), None]"]
+    d.run()
+    assert "rejected" in d.logs[0]
+    d.signal("ambiguous", 7)
+    assert d.result() == ["7", "[Paid(at=Point(x=1.0), fee=2), Declined(reason='no'), None]"]
 
 
 def test_an_argument_that_is_too_large_fails_with_its_line(drive, monkeypatch):

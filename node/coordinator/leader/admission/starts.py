@@ -24,6 +24,7 @@ from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.admission.inline_workflow import InlineWorkflows
 from node.coordinator.leader.admission.start_options import StartOptionResolver, is_test_start
+from node.coordinator.leader.admission.type_checks import TypeChecks
 from node.coordinator.leader.admission.waiting_clients import WaitingClients
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
@@ -120,6 +121,7 @@ class StartHandler:
         inline_workflows: InlineWorkflows,
         signal_cipher: SignalCipher,
         signal_steps: SignalSteps,
+        type_checks: TypeChecks,
     ) -> None:
         self._replica = replica
         self._guard = replica.state.extensions.only(ValueGuard)
@@ -141,6 +143,7 @@ class StartHandler:
         self._workflows = workflows
         self._inline_workflows = inline_workflows
         self._signal_cipher = signal_cipher
+        self._type_checks = type_checks
         self.options = StartOptionResolver(
             lambda: replica.state, authorizer, signal_cipher, signal_steps, clock, cluster_clock
         )
@@ -350,6 +353,8 @@ class StartHandler:
             )
         try:
             inputs, keys = self._bind_inputs(request, compiled, workflow_id, drawn_by)
+            if compiled.types is not None and not (request.refused or request.only_signals):
+                await self._type_checks.check_inputs(request.tenant, compiled, inputs, request.row)
         except RequestInvalid as refusal:
             if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
                 await self._count_refused(request, workflow_id, version, drawn_by)
@@ -360,6 +365,8 @@ class StartHandler:
             name = workflow_name(workflow_id, compiled.plan)
             options = self.options.resolve(request, workflow_id, name, policy_key)
             options = self.options.with_readers(request, options, compiled.plan)
+            if options.signal is not None:
+                await self._type_checks.check_keyed_signal(request, compiled, options)
             if keys and policy_key:
                 keys[-1] = options.business_key
         size = len(request.claim) + (len(inputs) if inputs is not None else 0)
@@ -469,9 +476,9 @@ class StartHandler:
             return
         other_version, command = other
         try:
-            self._bind_inputs(
-                request, await self._workflows.compiled_version(other_version), workflow_id, drawn_by
-            )
+            compiled = await self._workflows.compiled_version(other_version)
+            inputs, _ = self._bind_inputs(request, compiled, workflow_id, drawn_by)
+            await self._type_checks.check_inputs(request.tenant, compiled, inputs, request.row)
         except RequestInvalid as refusal:
             if refusal.detail_code == KEYS_NEEDED:
                 raise

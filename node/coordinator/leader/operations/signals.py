@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from node.caller import resolve_actor
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.leader.admission.controller import AdmissionController
+from node.coordinator.leader.admission.type_checks import TypeChecks
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.operations.approver_checks import (
@@ -91,6 +92,7 @@ class SignalHandler:
         signal_steps: SignalSteps,
         signal_cipher: SignalCipher,
         approvers: ApproverChecks,
+        type_checks: TypeChecks,
     ) -> None:
         self._replica = replica
         self._leadership = leadership
@@ -100,6 +102,7 @@ class SignalHandler:
         self._signal_steps = signal_steps
         self._signal_cipher = signal_cipher
         self._approvers = approvers
+        self._type_checks = type_checks
 
     async def send(
         self,
@@ -120,8 +123,8 @@ class SignalHandler:
         that have the same business key.
 
         Raises NotFound, Overloaded, or Conflict if the execution has ended or is ending. Raises RequestInvalid if no
-        step will wait for the signal, if it is an invalid or unauthorized decision, or if the key was used with another
-        `digest`.
+        step will wait for the signal, if it does not have its declared type, if it is an invalid or unauthorized
+        decision, or if the key was used with another `digest`.
         """
         self._executions.live(id)  # A caller without access gets that error, even under overload.
         overloaded = self._admission.signal_refusal(self._replica.state)
@@ -209,6 +212,9 @@ class SignalHandler:
         has_level = state.level >= EXTENDED_FIELDS_LEVEL
         if x.ending:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and accepts no more signals")
+        if program.function_segment >= 0:
+            await self._type_checks.check_signal(x, name, payload)
+            _check_not_migrated(x, program)
         if x.key_rows:
             receivers = self._signal_steps.receivers(x, program.plan, name) if at is None else [at[0]]
             payload = await self._signal_cipher.encrypt_for_steps(x, program.plan, receivers, payload)

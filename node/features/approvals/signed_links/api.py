@@ -25,6 +25,7 @@ from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
 from node.api.shared.queries import SendSignal, SendSignalToStep
+from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.authorization.permissions import Permission
 from node.caller import LINK, Caller, acting_as, set_caller
 from node.coordinator.interface.audit import CLUSTER
@@ -232,6 +233,7 @@ async def _send(call: Call, claims: LinkClaims) -> None:
     _set_link_caller(call, claims, target)
     key = f"link/{signal}/{digest}"
     try:
+        await refuse_rounded_decimals(call, body, signal=signal, execution_id=id)
         if claims.round or call.node.level() >= LEVEL_0_23:
             step, path = claims.round or ("", ())
             await call.call_leader(SendSignalToStep(id, signal, payload, key, step, path, digest=content))
@@ -255,6 +257,8 @@ async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: Li
     code = error.detail_code if isinstance(error, RequestInvalid) else error.code
     if _is_reused_key(error):
         return error
+    if code == "signal_invalid" and isinstance(error, RequestInvalid):
+        return ApiError(code, error.message, problems=error.problems)
     if code == "decision_invalid":
         return ApiError(code, f"this link expects an approval decision: {DECISION_FORMAT_HINT}")
     if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):

@@ -45,6 +45,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.key_addresses import KeyAddressedParameters
 from node.api.shared.queries import SendSignal, SendSignalByKey, SendSignalToStep
+from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
 from node.authorization.permissions import Permission
 from node.caller import DRY_RUN, acting_as
@@ -383,6 +384,10 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
     _check_fork(body)
     inputs = None if body.inputs is UNSET else encode_raw_inputs(bytes(body.inputs), "inputs") or _EMPTY
     results = _replacement_results(body)
+    if inputs is not None and body.workflow is UNSET:
+        await refuse_rounded_decimals(
+            call, body.inputs, version=body.version, execution_id=await execution_id_of(call)
+        )
     operation = ForkOperation(
         new_execution_id(),
         body.from_step or "",
@@ -460,9 +465,13 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     if body.start is not None:
         if not address or body.step:
             raise invalid_value("start", "needs WORKFLOW/KEY in place of the execution ID, and no `step`")
+        workflow_id, version = address.partition("/")[0], body.start.version
+        for given, of in ((body.start.inputs, None), (body.payload, name)):
+            await refuse_rounded_decimals(call, given, signal=of, workflow_id=workflow_id, version=version)
         first = KeyedSignal(name, payload, key or None, digest=digest)
         return execution_reply(await signal_or_start(call, address, first, body.start))
     id = await execution_id_of(call)
+    await refuse_rounded_decimals(call, body.payload, signal=name, execution_id=id)
     if address:
         by_key = SendSignalByKey(id, name, payload, key, step, path, digest=digest)
         return execution_reply(await signal_by_key(call, address, by_key))

@@ -289,6 +289,11 @@ async def _prepare(
     x.context = uncombined_inputs(program, x.context)
     key = classified_data(state).fork_key(state, origin, plan, x, operation)
     _set_business_key(coordinator, origin, own, x, program, is_classified=key is not None)
+    if operation.inputs is not None and program.function_segment >= 0:
+        compiled = target.compiled or await coordinator.definition_cache.compiled(
+            await coordinator.definitions.payload_of(origin), origin.plan
+        )
+        await coordinator.type_checks.check_inputs(x.tenant, compiled, inputs, key)
     if x.calls is not None and x.calls.calls:
         await _check_replay(coordinator, origin, x, target, key)
     return _Prepared(x, program.plan, key, made, target.compiled)

@@ -1,0 +1,162 @@
+"""Checks starts and signals against the declared types of a code workflow, before they are proposed.
+
+`bind_inputs` has already checked the inputs that are readable. This module checks signals and the values that are
+encrypted or large, and asks the workflow's code about the types that a schema cannot describe. If a value cannot be
+read, or the code does not respond, the value is accepted. The function then rejects it
+(thaiyyal/workflows/arrivals.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol, TypeVar
+
+from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
+from node.coordinator.engine import StartRequest
+from node.coordinator.leader.operations.signal_steps import SignalSteps
+from node.coordinator.replica import Replica
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.lifecycle.business_keys import StartOptions
+from node.coordinator.run.lifecycle.keyed_signals import can_receive
+from node.coordinator.state.executions.execution import Execution
+from node.errors import Problem, RequestInvalid
+from node.language import codec
+from node.language.declared_types import TAG, steps_max
+from node.language.inputs import type_problems
+from node.language.messages import NewDataKey
+from node.language.values import Value
+from node.values.encrypted_format import is_opaque
+from node.values.references import VALUE_INLINE_MAX
+
+T = TypeVar("T")
+UNREAD: Final = codec.encode({TAG: "unread"})
+"""Stands for a payload that was not loaded. It matches every schema."""
+thread_steps_max: Final = 5_000_000
+"""The number of values that the check of a large value visits."""
+_TAG: Final = codec.encode(TAG)
+_NO_INPUTS: Final = codec.encode({})
+
+
+class FunctionAccess(Protocol):
+    """Gives the leader access to stored values and to deployed code."""
+
+    async def plaintext(
+        self, tenant: str, value: bytes, new_key: NewDataKey | None, *, reads_files: bool
+    ) -> tuple[bytes, bool]:
+        """Return a value with its payloads loaded and decrypted, or `UNREAD`, and whether it is classified."""
+
+    async def refusal(
+        self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
+    ) -> tuple[str, str] | None:
+        """Return the field and the reason if the code refuses the payload of `signal`, or else the inputs."""
+
+
+class TypeChecks:
+    """Refuses the inputs and signals that a workflow function could not convert."""
+
+    def __init__(
+        self, replica: Replica, definition_cache: DefinitionCache, signal_steps: SignalSteps
+    ) -> None:
+        self._replica = replica
+        self._definition_cache = definition_cache
+        self._signal_steps = signal_steps
+        self.access: FunctionAccess | None = None
+        """Set when the node is assembled."""
+
+    async def check_inputs(
+        self, tenant: str, compiled: CompiledDefinition, inputs: bytes | None, new_key: NewDataKey | None
+    ) -> None:
+        """Raise RequestInvalid if inputs that `compiled.bind` has accepted do not have their declared types."""
+        if (types := compiled.types) is None:
+            return
+        given, needs_code = inputs or _NO_INPUTS, types.inputs_need_code
+        if not (needs_code or _TAG in given or is_opaque(given)):
+            return
+        plain, is_classified = await self._plaintext(tenant, given, new_key, needs_code)
+        if plain == UNREAD:
+            return
+        values = await _run(plain, lambda _: codec.decode(plain))
+        issues = [] if plain is given else await _run(plain, partial(type_problems, types, values))
+        problems = [Problem(each.path, each.message) for each in issues]
+        if not problems and (found := await self._ask(tenant, compiled, None, plain, values, needs_code)):
+            path, reason = found[0], _reason(found[1], is_classified)
+            text = f"input {path!r}: {reason}" if path else f"inputs: {reason}"
+            problems = [Problem(f"inputs.{path}".removesuffix("."), text)]
+        if problems:
+            raise RequestInvalid(problems[0].message, code="inputs_invalid", status=422, problems=problems)
+
+    async def check_signal(self, x: Execution, name: str, payload: bytes) -> None:
+        """Raise RequestInvalid if the function of an execution would reject the payload of a signal."""
+        definition = self._replica.state.definitions[x.plan]
+        awaited = self._signal_steps.awaited(x.plan) or ()
+        if definition.program.function_segment >= 0 and not any(
+            each.type == APPROVAL and each.may_wait_for(name) for each in awaited
+        ):
+            compiled = await self._definition_cache.compiled(definition.payload, x.plan)
+            await self._check_payload(x.tenant, compiled, name, payload, None)
+
+    async def check_keyed_signal(
+        self, request: StartRequest, compiled: CompiledDefinition, options: StartOptions
+    ) -> None:
+        """Check the signal of resolved options for the execution that would get it, or else for a new one."""
+        state, signal = self._replica.state, options.signal
+        assert signal is not None
+        for x in state.business_keys.in_order(
+            (request.tenant, request.workflow_id or "", options.business_key)
+        ):
+            if can_receive(state, x, signal.name, signal.readers.get(x.plan, [])):
+                return await self.check_signal(x, signal.name, signal.payload)
+        return await self._check_payload(request.tenant, compiled, signal.name, signal.payload, request.row)
+
+    async def _check_payload(
+        self, tenant: str, compiled: CompiledDefinition, name: str, payload: bytes, new_key: NewDataKey | None
+    ) -> None:
+        if (types := compiled.types) is None or (schema := types.of_signal(name)) is None:
+            return
+        plain, is_classified = await self._plaintext(tenant, payload, new_key, schema.needs_code)
+        value = await _run(plain, lambda _: codec.decode(plain))
+        if mismatch := await _run(plain, partial(types.mismatch, schema, value)):
+            problem = Problem(f"payload{mismatch.path}", f"payload{mismatch.path} {mismatch.text}")
+        elif found := await self._ask(tenant, compiled, name, plain, value, schema.needs_code):
+            problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_classified)}")
+        else:
+            return
+        text = f"signal {name} was not accepted: {problem.message}"
+        raise RequestInvalid(text, code="signal_invalid", status=422, problems=[problem])
+
+    async def _plaintext(
+        self, tenant: str, value: bytes, new_key: NewDataKey | None, reads_files: bool
+    ) -> tuple[bytes, bool]:
+        if not is_opaque(value):
+            return value, False
+        if self.access is None:
+            return UNREAD, False
+        return await self.access.plaintext(tenant, value, new_key, reads_files=reads_files)
+
+    async def _ask(
+        self,
+        tenant: str,
+        compiled: CompiledDefinition,
+        signal: str | None,
+        plain: bytes,
+        value: Value,
+        needs_code: bool,
+    ) -> tuple[str, str] | None:
+        """Return the refusal of the workflow's code, if the schemas cannot decide and the whole value is known."""
+        if self.access is None or UNREAD in plain or not (needs_code or _TAG in plain):
+            return None
+        return await self.access.refusal(tenant, compiled, signal, value)
+
+
+async def _run(value: bytes, work: Callable[[int], T]) -> T:
+    """Call `work` with its limit of steps, in a thread if the value is large."""
+    if len(value) <= VALUE_INLINE_MAX:
+        return work(steps_max)
+    return await asyncio.to_thread(work, thread_steps_max)
+
+
+def _reason(text: str, is_classified: bool) -> str:
+    """Return the message of a validator, unless it may quote classified data. Triggers store such errors."""
+    return "it is refused by the validation of its type" if is_classified else text
