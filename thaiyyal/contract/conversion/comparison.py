@@ -5,14 +5,17 @@ from __future__ import annotations
 import dataclasses
 from collections import deque
 from collections.abc import Iterator, Mapping
-from datetime import datetime, time
+from datetime import date, datetime, time
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import count, repeat
 from typing import Any, Final
+from uuid import UUID
 
 from thaiyyal.contract.conversion.shapes import JSON_SCALARS, ConversionError, is_model
 
+_AS_TEXT: Final = frozenset({str, float, Decimal, UUID, date})
+"""The types whose text shows everything about a value."""
 _SEQUENCES: Final = (list, tuple, deque)
 _COLLECTIONS: Final = (*_SEQUENCES, set, frozenset, Mapping)
 _CHANGED: Final = (
@@ -23,17 +26,18 @@ _CHANGED: Final = (
 
 def fields_of(value: Any) -> dict[str, Any] | None:
     """Return the fields of a dataclass or a Pydantic model, or None for any other value."""
-    if is_model(type(value)):
-        return {name: getattr(value, name, None) for name in type(value).model_fields} | (
-            value.model_extra or {}
-        )
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {
-            each.name: getattr(value, each.name)
-            for each in dataclasses.fields(value)
-            if hasattr(value, each.name)
-        }
-    return None
+    names = _field_names(type(value))  # type: ignore[arg-type]
+    if names is None:
+        return None
+    fields = {name: each for name in names if (each := getattr(value, name, ...)) is not ...}
+    return fields | (getattr(value, "__pydantic_extra__", None) or {})
+
+
+@lru_cache(4096)
+def _field_names(kind: Any) -> tuple[str, ...] | None:
+    if is_model(kind):
+        return tuple(kind.model_fields)
+    return tuple(each.name for each in dataclasses.fields(kind)) if dataclasses.is_dataclass(kind) else None
 
 
 def is_same(sent: Any, arrived: Any) -> bool:
@@ -48,14 +52,16 @@ def difference(
 
     With `allows_conversion`, a value may have become the annotated type if nothing was lost, as a tuple becomes a list.
     """
-    pending = [(sent, arrived, path)]
-    for sent, arrived, path in pending:
+    pending = deque([(sent, arrived, path)])
+    while pending:
+        sent, arrived, path = pending.popleft()
         if reason := _reason(sent, arrived, allows_conversion):
             return ConversionError(path, reason)
-        if type(sent) not in JSON_SCALARS:
-            pending += [
-                (a, b, path + form.format(at)) for a, b, form, at in _parts(sent, arrived) if a is not b
-            ]
+        for part, other, form, at in _parts(sent, arrived):
+            kind = type(part)
+            is_equal = part is other or (kind is type(other) and kind in _AS_TEXT and str(part) == str(other))
+            if not is_equal:
+                pending.append((part, other, path + form.format(at)))
     return None
 
 

@@ -34,6 +34,7 @@ from thaiyyal.contract.conversion.shapes import (
 
 _ANY: Final = shape_of(Any)
 _UNCHANGED: Final = frozenset(JSON_SCALARS) - {float}
+_COMMON_SCALARS: Final = frozenset({float, Decimal, UUID, date, datetime})
 _FLOAT_EXACT_MAX: Final = 2**53
 
 
@@ -42,16 +43,19 @@ def dump(value: Any, hint: Any, name: str = "", *, is_result: bool = False) -> A
 
     In a result, a record without an annotation becomes a `dict`, and plain data need not have the annotated type.
     """
-    if type(value) is hint and hint in _UNCHANGED:
+    if type(value) in _UNCHANGED and (type(value) is hint or hint is Any):
         return value
     shape = shape_of(hint)
-    data = _Dumper(has_tags=True, is_result=is_result).run(value, shape, name)
+    dumper = _Dumper(has_tags=True, is_result=is_result)
+    data = dumper.run(value, shape, name)
     try:
         arrived = load_shape(data, shape, name)
     except ConversionError:
         if not is_result:
             raise
         arrived = value if value is None else load_shape(data, shape, name, strict=False)
+    if dumper.is_plain and value == arrived:
+        return data
     if error := difference(value, arrived, name, allows_conversion=True):
         raise error
     return data
@@ -65,6 +69,7 @@ def to_data(value: Any, name: str = "") -> Any:
 class _Dumper:
     def __init__(self, *, has_tags: bool, is_result: bool) -> None:
         self._has_tags, self._is_result = has_tags, is_result
+        self.is_plain = True  # Whether the value has only JSON's types, which `==` can compare.
 
     def run(self, value: Any, shape: Shape, path: str) -> Any:
         try:
@@ -73,14 +78,17 @@ class _Dumper:
             raise ConversionError(path, "it is nested too deeply, or contains itself") from None
 
     def _dump(self, value: Any, shape: Shape, path: str) -> Any:
-        if type(value) in _UNCHANGED:
+        kind = type(value)
+        if kind in _UNCHANGED or (kind is float and not value.is_integer()):
             return value
         if shape.kind is Union:
             return self._member(value, shape, path)
+        if kind is dict:
+            return self._object(value, shape, path)
+        self.is_plain &= kind in (list, float)
         data = self._untagged(value, shape, path)
         if not self._has_tags or (shape.kind is not Any and shape.is_known):
             return data
-        kind = type(value)
         if kind is datetime and value.utcoffset() is not None and "[" not in data:
             return value  # The engine has this type, and files.
         if kind is type(data) or isinstance(value, bytes):
@@ -95,6 +103,8 @@ class _Dumper:
         raise ConversionError(path, f"the receiver needs an annotation that names the class {kind.__name__}")
 
     def _untagged(self, value: Any, shape: Shape, path: str) -> Any:
+        if type(value) in _COMMON_SCALARS:
+            return _scalar(value, shape, path)
         if isinstance(value, Enum):
             return to_data(value.value, path)
         if is_model(type(value)):
@@ -115,7 +125,7 @@ class _Dumper:
 
     def _object(self, value: Mapping[Any, Any], shape: Shape, path: str) -> Any:
         keys, values = shape.parts if shape.kind in MAPPINGS else (_ANY, _ANY)
-        if hasattr(shape.kind, "__dataclass_fields__") and (unknown := value.keys() - shape.fields.keys()):
+        if shape.is_dataclass and (unknown := value.keys() - shape.fields.keys()):
             raise ConversionError(path, f"{shape.name} has no field {min(map(str, unknown))}")
         items = {
             key: each
@@ -123,8 +133,9 @@ class _Dumper:
             else self._dump(each, shape.fields.get(key, values), f"{path}.{key}")
             for key, each in value.items()
         }
-        if keys.kind in (str, Any) and all(type(key) is str for key in items) and TAG not in items:
+        if keys.kind in (str, Any) and {str}.issuperset(map(type, items)) and TAG not in items:
             return items
+        self.is_plain = False
         texts = [to_data(key, path) for key in items]
         data = {
             text if type(text) is str else json.dumps(text, default=repr): each
@@ -147,6 +158,7 @@ class _Dumper:
         members = [each for each in others if _is_member(value, each)]
         members = members or [each for each in others if _is_member(value, each, is_exact=False)]
         if not members:
+            self.is_plain = False
             return to_data(value, path)
         found, error = [], None
         for member in members:

@@ -135,8 +135,8 @@ def msgspec_type(shape: Shape, strict: bool) -> Any:
     elif shape.is_record:
         convert = partial(_to_model if shape.is_model else _to_record, shape, strict)
     elif kind in MAPPINGS:
-        if kind is dict and shape.parts[0].kind is str:
-            return dict[str, msgspec_type(shape.parts[1], strict)]  # type: ignore[misc]
+        if kind is dict and (keys := shape.parts[0].kind) in (str, Any):
+            return dict[keys, msgspec_type(shape.parts[1], strict)]  # type: ignore[misc, valid-type]
         convert = partial(_to_mapping, shape, strict)
     elif kind in ARRAYS or shape.is_named_tuple:
         if kind is list:

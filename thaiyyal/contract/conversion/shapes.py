@@ -75,7 +75,8 @@ class Shape:
         self.is_model = is_class and is_model(kind)
         self.is_named_tuple = is_class and issubclass(kind, tuple) and hasattr(kind, "_fields")
         self.is_typed_dict = is_class and hasattr(kind, "__required_keys__")
-        self.is_record = self.is_model or self.is_typed_dict or (is_class and dataclasses.is_dataclass(kind))
+        self.is_dataclass = is_class and dataclasses.is_dataclass(kind)
+        self.is_record = self.is_model or self.is_typed_dict or self.is_dataclass
         self.is_fixed_tuple = self.is_named_tuple or (
             kind is tuple and get_args(hint)[-1:] not in ((), (...,))
         )
