@@ -12,6 +12,7 @@ from typing import Final
 
 from node.language.definition import ValidationIssue
 from node.language.spelling import NAME_CHARS_MAX, NAMES_MAX, is_typo, spell
+from thaiyyal.workflows.declarations import EXACT_RESULT
 
 REQUEST_INPUT: Final = "request"
 """The input that holds a webhook's HTTP request. The node supplies it, so it is never a misspelling."""
@@ -28,7 +29,9 @@ def misspelled_inputs(
 
     The last letter of a name that `ending` matches makes another name, instead of a typo.
     """
-    undeclared = [name for name in given if name not in declared and name != REQUEST_INPUT]
+    undeclared = [
+        name for name in given if name not in declared and name not in (REQUEST_INPUT, EXACT_RESULT)
+    ]
     if not undeclared or not (omitted := _by_letters([name for name in declared if name not in given])):
         return []
     extra = _by_letters(undeclared)

@@ -48,7 +48,7 @@ def test_steps_and_children_get_and_return_exact_values(workflows, is_mocked):
         return invoice, id
 
     @workflow
-    async def archive(ctx, invoice: Invoice) -> Invoice:
+    async def archive(ctx, invoice: Invoice, exact_result: bool = False) -> Invoice:
         return invoice
 
     @workflow

@@ -67,7 +67,7 @@ def function_version(step: Step) -> int:
 def with_exact_calls(steps: tuple[Step, ...], types: Mapping[str, StepType]) -> tuple[Step, ...]:
     """Set `is_exact` on the steps through which a function of version 2 calls the Python steps of its own package."""
     code = next(filter(is_code_step, steps), None)
-    function = code and types.get(function_type_name(code.data))
+    function = None if code is None else types.get(function_type_name(code.data))
     if code is None or function is None or function_version(code) < 2:
         return steps
     own = {name for name, each in types.items() if each.package and each.package == function.package}
