@@ -17,8 +17,7 @@ from thaiyyal.workflows.asyncio_rules import replacements_in
 from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.guards import FORBIDDEN, Patch, is_logging, problem_of_call, problem_of_function
-from thaiyyal.workflows.reachability import own_namespaces, reachable_nodes
-from thaiyyal.workflows.sources import last_name
+from thaiyyal.workflows.reachability import is_context_member, own_namespaces, reachable_nodes
 
 _BY_CODE: Final = {each.__code__: text for each, text in FORBIDDEN.items() if hasattr(each, "__code__")}
 _UNSEEDED: Final = "an unseeded random generator would differ when the workflow is replayed; use ctx.random()"
@@ -41,7 +40,7 @@ def imported_names(sites: CallSites) -> ImportedNames:
     namespaces = own_namespaces(sites.own, sites.sources)
     return ImportedNames(
         [(names, patch) for names in namespaces if (patch := replacements_in(names))],
-        any(_is_suspicious(*each) for each in reachable_nodes(sites.sources, namespaces)),
+        any(_is_suspicious(*each) for each in reachable_nodes(sites.own, sites.sources)),
     )
 
 
@@ -49,7 +48,7 @@ def _is_suspicious(node: ast.AST, value: Any) -> bool:
     if isinstance(node, ast.Call):
         return bool(problem_of_call(value, node))
     if isinstance(node, ast.Attribute) and node.attr in ("now", "utcnow", "today") and value is None:
-        return not last_name(node.value).lower().endswith(("ctx", "context"))  # It may be a local import.
+        return not is_context_member(node)  # It may be a local import.
     return bool(problem_of_function(value))
 
 

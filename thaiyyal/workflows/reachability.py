@@ -6,17 +6,18 @@ The estimate only decides whether the guards watch every call, which is slow. It
 from __future__ import annotations
 
 import ast
-import inspect
+import re
 import sys
-from collections import defaultdict
 from collections.abc import Iterator
-from types import ModuleType
+from functools import lru_cache
+from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from thaiyyal import step_types
 from thaiyyal.workflows.sources import FunctionSource, OwnFiles, last_name, source_text
 
 Namespace = dict[str, Any]
+_MODULES_MAX: Final = 64
 _FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
@@ -27,46 +28,81 @@ def own_namespaces(own: OwnFiles, sources: list[FunctionSource]) -> list[Namespa
     return list({id(each): each for each in found if str(each.get("__file__") or "<") in own}.values())
 
 
-def reachable_nodes(
-    sources: list[FunctionSource], namespaces: list[Namespace]
-) -> Iterator[tuple[ast.AST, Any]]:
+def reachable_nodes(own: OwnFiles, sources: list[FunctionSource]) -> Iterator[tuple[ast.AST, Any]]:
     """Yield each node that the function may evaluate, with the global object that it names or calls, if any."""
-    definitions = _definitions(namespaces)
+    steps = [each for each in step_types.registered().values() if each.effect != "pure"]
     pending: list[tuple[ast.AST, Namespace]] = [
         (each.node, each.function.__globals__) for each in sources if not each.is_method
     ]
+    modules: dict[int, tuple[Namespace, dict[str, list[ast.AST]]]] = {}
+    used: set[str] = set()
+
+    def add_definitions(module: int, wanted: set[str]) -> None:
+        names, definitions = modules[module]
+        for name in definitions.keys() & wanted:
+            if all(names.get(name) is not each.function for each in steps):
+                pending.extend((each, names) for each in definitions[name])
+
+    def add_module(names: Namespace) -> None:
+        file = str(names.get("__file__"))
+        if id(names) not in modules and file.endswith(".py") and file in own and len(modules) < _MODULES_MAX:
+            modules[id(names)] = names, _definitions(source_text(file))
+            add_definitions(id(names), used)
+
+    for source in sources:
+        add_module(source.function.__globals__)
     for node, names in pending:
         value = _resolve(node.func if isinstance(node, ast.Call) else node, names)
         yield node, value
-        if isinstance(node, ast.Name | ast.Attribute):
-            pending += definitions.pop(last_name(node), ())
-            pending += definitions.pop(value.__name__, ()) if _is_definition(value) else ()
+        if isinstance(node, ast.Name | ast.Attribute) and not is_context_member(node):
+            if isinstance(value, FunctionType):
+                add_module(value.__globals__)
+            for each in (value, *_annotated_classes(value)):
+                add_module(_namespace_of(each))
+            new = {last_name(node), value.__name__ if isinstance(value, FunctionType | type) else ""} - used
+            used.update(new)
+            for module in modules if new else ():
+                add_definitions(module, new)
         pending += [(each, names) for each in _evaluated_parts(node)]
 
 
-def _is_definition(value: object) -> bool:
-    return inspect.isfunction(value) or inspect.isclass(value)
+def is_context_member(node: ast.AST) -> bool:
+    """Return whether a node is an attribute of something that is named like a workflow context."""
+    return isinstance(node, ast.Attribute) and last_name(node.value).lower().endswith(("ctx", "context"))
 
 
-def _definitions(namespaces: list[Namespace]) -> dict[str, list[tuple[ast.AST, Namespace]]]:
-    """Return the functions, classes, methods and assignments of the modules by name, except steps with effects."""
-    steps = [each.function for each in step_types.registered().values() if each.effect != "pure"]
-    found = defaultdict(list)
-    for names in namespaces:
-        text = source_text(names["__file__"]) if names["__file__"].endswith(".py") else ""
-        try:
-            statements: list[ast.AST] = [*ast.parse(text).body]
-        except SyntaxError:  # The file has changed since its import.
-            continue
-        for node in statements:
-            if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
-                found[node.targets[0].id].append((node.value, names))
-            elif isinstance(node, (ast.ClassDef, *_FUNCTIONS)) and all(
-                names.get(node.name) is not each for each in steps
-            ):
-                found[node.name].append((node, names))
-            if isinstance(node, ast.stmt) and not isinstance(node, _FUNCTIONS):
-                statements += ast.iter_child_nodes(node)
+def _namespace_of(value: object) -> Namespace:
+    """Return the globals of the module that defines a class, or the class of an object."""
+    kind = value if isinstance(value, type) else type(value)
+    return getattr(sys.modules.get(kind.__module__), "__dict__", {})
+
+
+def _annotated_classes(function: object) -> list[Any]:
+    """Return the globals that the return annotation of a function mentions."""
+    if not isinstance(function, FunctionType):
+        return []
+    try:
+        words = re.findall(r"\w+", str(function.__annotations__.get("return")))
+    except NameError:  # Since Python 3.14, annotations are evaluated on demand.
+        return []
+    return [function.__globals__.get(each) for each in words]
+
+
+@lru_cache(_MODULES_MAX)
+def _definitions(text: str) -> dict[str, list[ast.AST]]:
+    """Return the functions, classes, methods and assigned values of a module, by name."""
+    found: dict[str, list[ast.AST]] = {}
+    try:
+        statements: list[ast.AST] = [*ast.parse(text).body]
+    except SyntaxError:  # The file has changed since its import.
+        return found
+    for node in statements:
+        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
+            found.setdefault(node.targets[0].id, []).append(node.value)
+        elif isinstance(node, (ast.ClassDef, *_FUNCTIONS)):
+            found.setdefault(node.name, []).append(node)
+        if isinstance(node, ast.stmt) and not isinstance(node, _FUNCTIONS):
+            statements += ast.iter_child_nodes(node)
     return found
 
 
