@@ -37,6 +37,8 @@ from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.world import World, complete
 from thaiyyal import step_types, workflows
 from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.log_lines import log_fields, log_text
+from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host.channel import pack_body, pack_failure
 from thaiyyal.host.wire import Failure
@@ -117,7 +119,7 @@ class TaskRunner:
                 ) from None
 
         loop = self._loop = self._loop or asyncio.Runner(loop_factory=asyncio.new_event_loop)
-        return _outside_event_loop(lambda: loop.run(limited()))
+        return _outside_event_loop(lambda: loop.run(limited(), context=own_context()))
 
     def close(self) -> None:
         self.functions.close()
@@ -292,7 +294,7 @@ class _TaskRun:
     def _invoke(self, function: Callable[[], Any], *, is_mock: bool = False) -> Any:
         """Call the user's code, and convert its exception as a package host does."""
         try:
-            result = function()
+            result = own_context().run(function)
             return (
                 self._runner.wait_for(result, self._task.deadline_s)
                 if inspect.isawaitable(result)
@@ -324,7 +326,7 @@ class _StepContext(Context):
     """The `ctx` of a step. It prints its log lines, and its tokens are placeholders."""
 
     def log(self, message: str, /, **fields: Any) -> None:
-        print_log("log", message, fields)
+        print_log("log", log_text(message), log_fields(fields))
 
     def token(self, audience: str, /) -> str:
         return "***"

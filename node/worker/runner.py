@@ -89,7 +89,6 @@ from node.worker.runtime.attempts import (
     RunningAttempt,
     capture_logging,
     capture_output,
-    printable,
 )
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
@@ -97,6 +96,7 @@ from node.worker.runtime.usage import peak_memory_bytes, task_input_size
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
 from node.worker.shared_page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
+from thaiyyal.contract.log_lines import printable
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 
 READ_BYTES: Final = 256 * 1024

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host.channel import (
@@ -161,17 +162,14 @@ class HostStepCall:
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
         if self._logged < _LOGGED_CHARS_MAX and not self.is_over:
-            plain = {
-                name: each if isinstance(each, int | float | None) else str(each)[:_LOGGED_CHARS_MAX]
-                for name, each in fields.items()
-            }
+            plain = log_fields(fields)
             self._logged += len(text) + 1 + sum(len(each) for each in plain.values() if isinstance(each, str))
-            self._send_to_runner("log", stream, text[:_LOGGED_CHARS_MAX], plain)
+            self._send_to_runner("log", stream, log_text(text), plain)
 
     # ---- StepContext
 
     def log(self, message: str, /, **fields: Any) -> None:
-        self.report_log("log", str(message), fields)
+        self.report_log("log", log_text(message), fields)
 
     def heartbeat(self, details: Any = None) -> None:
         self._heartbeat_merged = message = pack_body(["heartbeat", details])

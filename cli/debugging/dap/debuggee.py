@@ -15,6 +15,7 @@ import socket
 import sys
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from dataclasses import replace
 from datetime import UTC, datetime
 from importlib import import_module
@@ -182,7 +183,9 @@ def _replay_function(inspector: StopInspector, plan: Plan, listener: int) -> NoR
     call_sites_of(declared)  # The analysis evaluates parts of the source, which would hit breakpoints.
     _wait_for_editor(listener)
     with ThreadPoolExecutor(1) as thread:
-        found = thread.submit(inspection.replay, declared, to_plain(request), shows_tasks=False).result()
+        found = thread.submit(
+            copy_context().run, inspection.replay, declared, to_plain(request), shows_tasks=False
+        ).result()
     raise _FunctionReplayed(
         f"differs from the replay: {found['error'][1]}"
         if found["error"]

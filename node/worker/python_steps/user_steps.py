@@ -18,7 +18,7 @@ import os
 import threading
 import traceback
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -52,6 +52,8 @@ from node.worker.runtime.zombie_reaper import exit_if_forked
 from thaiyyal.contract.conversion import hints_of, needs_conversion
 from thaiyyal.contract.introspection import describe_step
 from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.log_lines import log_fields, log_text
+from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.files import File
 from thaiyyal.step_types import StepContext, StepTypeError, UserStepType, registered, reported_doubt
@@ -136,6 +138,7 @@ def load_step_types(
 
     Raises StepTypesInvalid when a module does not import, registers wrongly, or takes the name of a built-in type.
     """
+    before = copy_context()
     for module in modules:
         if module.endswith(".py") or "/" in module:
             raise StepTypesInvalid(
@@ -158,7 +161,8 @@ def load_step_types(
             raise StepTypesInvalid(
                 f"{declared.function.__module__} registers a step type {name}, which is built in; choose another name"
             )
-    return {name: adapt(declared) for name, declared in registered().items()}
+    module_context = ModuleContext(before)
+    return {name: adapt(declared, module_context) for name, declared in registered().items()}
 
 
 def _module_name(path: str) -> str:
@@ -171,14 +175,16 @@ def _import_failed(module: str, error: BaseException) -> str:
     return f"module {module} does not load: {type(error).__name__}: {error}{location}"
 
 
-def adapt(declared: UserStepType) -> StepType:
+def adapt(declared: UserStepType, module_context: ModuleContext | None = None) -> StepType:
     """Wrap a registered function in a step type of the workflow language."""
     parameters = _parameters(declared)
     return StepType(
         name=declared.name,
         fields=(),
         effect=declared.effect,
-        run=_async_run(declared) if declared.is_async else _sync_run(declared),
+        run=(_async_run if declared.is_async else _sync_run)(
+            declared, module_context or ModuleContext(copy_context())
+        ),
         check=_field_check(declared) if declared.fields_required else None,
         needs_data=False,
         parameters=parameters,
@@ -271,7 +277,7 @@ def _call_exact(declared: UserStepType, data: dict[str, Any], context: StepConte
     return call_step(declared, [], data, None, context, exact=True)
 
 
-def _sync_run(declared: UserStepType) -> Any:
+def _sync_run(declared: UserStepType, module_context: ModuleContext) -> Any:
     takes_context, call = declared.takes_context, _graph_call(declared)
     origin = f"step type {declared.name}"
 
@@ -283,10 +289,11 @@ def _sync_run(declared: UserStepType) -> Any:
         context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
         pid = os.getpid()
         try:
-            if step.is_exact:
-                result = step_result(declared, _call_exact(declared, data, context), exact=True)
-            else:
-                result = call(given, data, context)
+            with module_context.apply():
+                if step.is_exact:
+                    result = step_result(declared, _call_exact(declared, data, context), exact=True)
+                else:
+                    result = call(given, data, context)
         except (Exception, SystemExit) as error:
             exit_if_forked(pid, error)
             raise _to_step_failure(error) from error
@@ -299,7 +306,7 @@ def _sync_run(declared: UserStepType) -> Any:
     return run
 
 
-def _async_run(declared: UserStepType) -> Any:
+def _async_run(declared: UserStepType, module_context: ModuleContext) -> Any:
     takes_context, call = declared.takes_context, _graph_call(declared)
     origin = f"step type {declared.name}"
 
@@ -311,10 +318,11 @@ def _async_run(declared: UserStepType) -> Any:
         context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
         pid = os.getpid()
         try:
-            if step.is_exact:
-                result = step_result(declared, await _call_exact(declared, data, context), exact=True)
-            else:
-                result = await call(given, data, context)
+            with module_context.apply():
+                if step.is_exact:
+                    result = step_result(declared, await _call_exact(declared, data, context), exact=True)
+                else:
+                    result = await call(given, data, context)
         except asyncio.CancelledError:
             raise
         except (Exception, SystemExit) as error:
@@ -420,7 +428,7 @@ class RunnerStepContext:
         self._attempt.report_heartbeat(codec.encode(from_result(details, "heartbeat")))
 
     def log(self, message: str, /, **fields: Any) -> None:
-        self._attempt.report_log("log", str(message), fields)
+        self._attempt.report_log("log", log_text(message), log_fields(fields))
 
     def meter(self, name: str, amount: float) -> None:
         self._attempt.report_metered(name, amount)

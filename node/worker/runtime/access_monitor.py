@@ -26,7 +26,8 @@ from typing import Any, Final, Literal
 from node.event_loop import EventLoop
 from node.worker.messages import access_hint_chars_max
 from node.worker.python_steps.user_steps import current_attempt
-from node.worker.runtime.attempts import RunningAttempt, printable
+from node.worker.runtime.attempts import RunningAttempt
+from thaiyyal.contract.log_lines import printable
 
 _REMEMBERED_MAX: Final = 4096  # addresses or ports; beyond that, the cache is cleared
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1", "0.0.0.0", "::", ""})  # noqa: S104 - nothing is bound

@@ -42,6 +42,7 @@ from node.worker.messages import (
 from node.worker.python_steps.user_steps import CurrentAttempt, current_attempt
 from node.worker.runtime.broker_client import BrokerClient, SecretWaitInterrupted
 from node.worker.runtime.segment_executor import LoadedPlan
+from thaiyyal.contract.log_lines import log_fields, printable
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.step_types import StepFailed
 
@@ -260,16 +261,9 @@ class RunningAttempt:
 
 def _plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        name: value
-        if isinstance(value, bool | int | float | None)
-        else printable(str(value)[:FIELD_BYTES_MAX])
-        for name, value in fields.items()
+        name: value[:FIELD_BYTES_MAX] if isinstance(value, str) else value
+        for name, value in log_fields(fields).items()
     }
-
-
-def printable(text: str) -> str:
-    """Return the text with the characters that UTF-8 cannot encode replaced."""
-    return text if text.isascii() else text.encode("utf-8", "replace").decode()
 
 
 class AttemptStream(io.TextIOBase):
