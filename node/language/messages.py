@@ -200,6 +200,7 @@ class Turn(Struct, frozen=True, array_like=True):
     # These fields exist since feature level 21.
     held_signals: list[int] = []  # Ended calls whose signal the function may still give back.
     cut_offs: list[tuple[str, str, str, int]] = []  # (source line, step ID, step ID of a signal, tasks)
+    python: str = ""  # The minor version of the interpreter. Since feature level 21.
 
 
 class Spawn(Struct, frozen=True, array_like=True):

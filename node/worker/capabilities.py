@@ -7,6 +7,7 @@ interpreted.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 
@@ -42,6 +43,7 @@ class WorkerCapabilities(Struct, frozen=True, array_like=True, kw_only=True):
     stores: dict[str, tuple[str, ...]] = {}  # secret store -> its tenants
     fields_required: dict[str, tuple[str, ...]] = {}  # by step type
     repeatable: tuple[str, ...] = ()  # a subset of `step_types`
+    python: str = ""  # the minor version, such as 3.13
 
     def address_rules(self) -> Settings:
         """Return the address rules that apply to `http` steps on that node."""
@@ -70,6 +72,7 @@ def detect_capabilities(
         step_types={name: step_type.effect for name, step_type in user_types.items()},
         extras=("excel",) if find_spec("openpyxl") is not None else (),
         masters=tuple(masters),
+        python=f"{sys.version_info.major}.{sys.version_info.minor}",
         has_sandbox=not why_no_sandbox,
         why_no_sandbox=why_no_sandbox,
         stores={name: store.tenants for name, store in settings.secret_stores.items()},

@@ -18,6 +18,7 @@ from node.coordinator.leader.scheduling.constant_delays import delay_report
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
+    PYTHON_LABEL,
     Labels,
     LaneClaim,
     labels_of,
@@ -251,6 +252,8 @@ class Dispatcher:
         required += write_labels
         if pin:
             required = (*required, (PACKAGE_LABEL, pin))
+        if segment == program.function_segment and (history := ready.execution.calls) and history.python:
+            preferred = (*preferred, (PYTHON_LABEL, history.python))
         return with_sandbox_label(required, needs_sandbox), preferred
 
     def requeue_if_rules_changed(self) -> None:

@@ -43,6 +43,8 @@ PACKAGE_LABEL: Final = "="
 """The name of a pseudo-label that requires the worker to have a package. Its value is the package's pin."""
 NON_PREEMPTIBLE_LABEL: Final = ("", "a node that is not pre-emptible")
 """A pseudo-label that keeps a write off preemptible nodes, unless its step requests one."""
+PYTHON_LABEL: Final = "=python"
+"""The name of a preferred pseudo-label, whose value is the version of Python that has run a workflow function."""
 PLACER_LABEL: Final = "=placer"
 """The name of the pseudo-labels that a `TaskPlacer` gives to workers. The value describes such a worker."""
 

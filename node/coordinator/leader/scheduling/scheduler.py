@@ -65,6 +65,7 @@ from node.coordinator.leader.scheduling.worker_selection import (
     Worker,
     WorkerCandidates,
     WorkerSelector,
+    with_recorded_python,
 )
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
@@ -359,10 +360,11 @@ class Scheduler:
             requirements = (*lane.key[:3], None) if lane.tenant else lane.key
             found = candidates.get(requirements)
             if found is None:
+                needed = with_recorded_python(requirements, self.workers.values())
                 found = candidates[requirements] = (
-                    WorkerCandidates(free, requirements)
+                    WorkerCandidates(free, needed)
                     if self.selector is None
-                    else self.selector.candidates(requirements, now, at)
+                    else self.selector.candidates(needed, now, at)
                 )
             best = found.best(ready, ready.program.costs_s[key[1]])
             if best is None or (lane.tenant and not self.quotas.admits(entry)):

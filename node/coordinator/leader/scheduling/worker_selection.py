@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.leader.scheduling.lanes import (
     NON_PREEMPTIBLE_LABEL,
     PACKAGE_LABEL,
+    PYTHON_LABEL,
     SANDBOX_LABEL,
     Labels,
     LaneKey,
@@ -207,6 +208,8 @@ class Worker:
     def _has(self, label: tuple[str, str]) -> bool:
         if label[0] == PACKAGE_LABEL:
             return self.packages.get(label[1]) == ""
+        if label[0] == PYTHON_LABEL:
+            return self.capabilities is not None and self.capabilities.python == label[1]
         if label == NON_PREEMPTIBLE_LABEL:
             return not self.is_preemptible
         if label == SANDBOX_LABEL:
@@ -230,6 +233,16 @@ class Worker:
         return (
             self.capabilities.why_no_sandbox if self.capabilities is not None else ""
         ) or "its version does not support the sandbox"
+
+
+def with_recorded_python(lane: LaneKey, workers: Iterable[Worker]) -> LaneKey:
+    """Require the preferred version of Python if a worker has it, even a busy one. On another, a replay may differ."""
+    queue, required, preferred, claim = lane
+    if not preferred or preferred[-1][0] != PYTHON_LABEL:
+        return lane
+    required = (*required, preferred[-1])
+    is_served = any(each.capacity and each.accepts(queue, required) for each in workers)
+    return (queue, required, preferred, claim) if is_served else lane
 
 
 class Candidates(Protocol):

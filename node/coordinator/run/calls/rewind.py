@@ -50,7 +50,7 @@ def rewound(
             if each.call < len(calls) and not _gave_signal_back(history.calls[each.call], program)
         ]
     ended, pending = {event.call for event in events}, set(history.to_reopen)
-    found = CallHistory(history.seed, history.started_at, calls, events, received)
+    found = CallHistory(history.seed, history.started_at, calls, events, received, python=history.python)
     found.to_reopen = [
         number
         for number, call in enumerate(calls)

@@ -91,6 +91,8 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         return
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.stage, attempt.since = Stage.LOOP, t.now
+    if t.state.level >= LEVEL_0_24:
+        history.python = turn.python
     first = len(history.calls)
     for item, after in zip(spawn.items[len(turn.calls) :], turn.generated, strict=True):
         history.generated.append(GeneratedValues(item, after))

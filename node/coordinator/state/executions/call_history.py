@@ -83,6 +83,7 @@ class CallHistory(Struct, array_like=True):
     )
     timers_left: dict[int, float] = {}  # by call: the remaining seconds of the timers that a fork continues
     generated: list[GeneratedValues] = []
+    python: str = ""  # the minor version that has run the latest turn; since feature level 21
 
     def generated_until(self, events: int) -> list[GeneratedValues]:
         """Return the values that the function generated before it had received more than this number of events."""

@@ -156,14 +156,14 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
         FieldContent.ITEM: "item",
     },
     "CallHistory": {
-        FieldContent.OURS: "seed outcome",
+        FieldContent.OURS: "seed python outcome",
         FieldContent.VALUE: "session signals",
         FieldContent.ERROR: "cancellation",
     },
     "Call": {FieldContent.OURS: "step location", FieldContent.ITEM: "item", FieldContent.POLICY_KEYS: "keys"},
     "GeneratedValues": {FieldContent.ITEM: "item"},
     "CallEvent": {FieldContent.VALUE: "value"},
-    "Turn": {FieldContent.OURS: "calls outcome cut_offs"},
+    "Turn": {FieldContent.OURS: "calls python outcome cut_offs"},
     "FailedHandler": {FieldContent.OURS: "step"},
     "PendingStart": {
         FieldContent.OURS: "on_conflict",
