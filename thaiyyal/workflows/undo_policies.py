@@ -62,7 +62,7 @@ def compensation_data(site: CallSite) -> dict[str, Any]:
     # The engine validates these fields. A template in a literal field is refused, because data could inject code.
     data = {
         name: taken.pop(name) if name in literal and name in taken else _argument(name)
-        for name in (*required_by(undo), *literal)
+        for name in dict.fromkeys([*required_by(undo), *literal])
     }
     if RESULT in own:  # An in-doubt write has no result.
         data[RESULT] = f"{{{{ node[{json.dumps(site.id)}] ?? null }}}}"

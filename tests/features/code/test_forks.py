@@ -12,7 +12,7 @@ from tests.waiting import eventually
 from thaiyyal import ApiError, ExecutionFailed
 
 SHOP = """\
-import asyncio
+import asyncio, os
 from thaiyyal import CallFailed, StepFailed, step_type, workflow
 
 @step_type("price", effect="read")
@@ -58,6 +58,18 @@ async def saga(ctx):
     ctx.undo(mail, "release")
     if await ctx.signal("go") == "fail":
         raise ValueError
+
+@step_type("slow", effect="write")
+async def slow(what):
+    while not os.path.exists(what):
+        await asyncio.sleep(0.01)
+
+@workflow
+async def loser(ctx, flag: str):
+    task = asyncio.create_task(ctx.with_policy(undo=mail).call(slow, flag))
+    await ctx.signal("lost")
+    task.cancel()
+    await ctx.signal("go")
 
 @workflow
 async def flaky(ctx):
@@ -256,6 +268,25 @@ def test_a_fork_compensates_only_its_own_writes_and_reuses_no_compensated_one(cl
     assert "send[0]" in refusal(client, id, at=at)
     assert undone("send") == ["undo_mail", "undo_once"]
     assert undone("go", results={"send[0]": "by hand"}) == ["undo_mail"]
+
+
+def test_a_fork_neither_repeats_nor_compensates_a_loser_that_its_source_has_compensated(client, tmp_path):
+    id = client.start(workflow_id="loser", inputs={"flag": str(tmp_path / "flag")}).id
+    eventually(
+        lambda: [
+            each for each in client.why(id)["reasons"] if (each["step"], each["code"]) == ("slow", "running")
+        ],
+        what="the write",
+    )
+    client.signal(id, "lost")
+    waiting_at(client, id, "go")
+    (tmp_path / "flag").touch()
+    eventually(lambda: events(client, id, "compensation_completed", "slow"), what="the compensation")
+    client.signal(id, "go")
+    assert ended(client, id).status == "completed"
+    fork = client.fork(id, "go").id
+    client.signal(fork, "go")
+    assert (ended(client, fork).status, ran(client, fork)) == ("completed", ["go"])
 
 
 def test_a_timer_keeps_its_remaining_time_and_unread_signals_are_copied(client):

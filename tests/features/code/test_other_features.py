@@ -16,7 +16,7 @@ from tests.support.rigs.saga_rig import ROOT
 from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
-from thaiyyal import ApiError
+from thaiyyal import ApiError, ExecutionFailed
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -263,7 +263,7 @@ def test_a_function_is_not_published_as_a_template(node, tmp_path):
 # ---- Secrets, connections and access rules
 
 BANK = """
-    import os, urllib.request
+    import json, os, urllib.request
     from thaiyyal import CallFailed, Connection, Secret, step_type, workflow
 
     class Bank(Connection):
@@ -285,6 +285,30 @@ BANK = """
     @workflow
     async def pay(ctx, url: str, note: str):
         await ctx.call("http", method="POST", url=url, body={"key": "{{ secrets.key }}", "note": note})
+
+    def post(url, body):
+        request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
+        urllib.request.urlopen(request, timeout=10)
+
+    @step_type("transfer")
+    def transfer(url: str, currency: str = "JPY", *, connection: Bank) -> int:
+        return 7
+
+    @step_type("repay")
+    def repay(currency: str, *, connection: Bank, result: int, **others):
+        post(others.pop("url"), [currency, len(connection.token), result, others])
+
+    @step_type("recall")
+    def recall(**fields):
+        post(fields.pop("url", None) or fields.pop("parameters")["url"], fields)
+
+    @workflow
+    async def undone(ctx, url: str, note: str):
+        await ctx.with_policy(undo=repay).call(transfer, url=url, connection="bank")
+        paired = ctx.with_policy(undo=recall)
+        await paired.call("sqlite.query", connection="db", sql="select %(url)s", parameters={"url": url})
+        await paired.call("http", method="POST", url=url, body={"key": "{{ secrets.key }}", "note": note})
+        raise ValueError
 
     @workflow
     async def reach(ctx, url: str):
@@ -315,6 +339,19 @@ def bank(node, tmp_path_factory):
 def test_a_function_calls_steps_with_connections_and_never_receives_their_secrets(bank):
     ended = bank.run(workflow_id="connected", inputs={"value": "x"})
     assert ended.final_output == [[{"a": "x"}], [len("a-long-bank-token"), "[secret bank.token]"]]
+
+
+def test_a_compensation_gets_the_connection_the_constants_and_the_secrets_of_its_write(bank):
+    note = "{{ secrets.key }}"
+    with ledger() as sink, pytest.raises(ExecutionFailed):
+        bank.run(workflow_id="undone", inputs={"url": sink.url("pay"), "note": note})
+    body = {"key": "open-sesame-0123456", "note": note}
+    assert [each.body for each in sink.attempts] == [
+        body,
+        {"method": "POST", "body": body},
+        {"sql": "select %(url)s"},
+        ["JPY", len("a-long-bank-token"), 7, {}],
+    ]
 
 
 def test_only_a_constant_argument_can_name_a_secret(bank):

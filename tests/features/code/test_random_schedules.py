@@ -12,10 +12,16 @@ from node.coordinator.state.executions.scopes import is_compensated
 from tests.support.rigs.code_rig import CodeDriver
 
 INTERPRETER = """
+    undone = []
+    @step_type("unbook")
+    def unbook(**fields): undone.append(fields["what"])
+
     async def run(ctx, tree, seen):
         kind, *parts = tree
         if kind == "write":
             seen.append(await ctx.call(write, parts[0]))
+        elif kind == "book":
+            seen.append(await ctx.with_policy(undo=unbook).call(write, f"booking {parts[0]}"))
         elif kind == "read":
             seen.append(await ctx.call(read, list(seen)) and "read")  # Its argument depends on the order of events.
         elif kind == "undo":
@@ -65,13 +71,13 @@ INTERPRETER = """
 SEEDS = 1500 if os.environ.get("THAIYYAL_SOAK") else 40
 
 
-def random_tree(rng, names, depth):
+def random_tree(rng, names, depth, bookings=0):
     if depth == 0 or rng.random() < 0.15:
-        kind = rng.choices(["write", "read", "undo", "sleep", "signal"], [6, 3, 1, 2, 3])[0]
+        kind = rng.choices(["write", "read", "undo", "sleep", "signal", "book"], [6, 3, 1, 2, 3, bookings])[0]
         return [kind, rng.randint(1, 9) if kind == "sleep" else f"w{next(names)}"]
     kind = rng.choice(["sequence", "sequence", "group", "race", "timeout", "catch", "finally", "child"])
     count = {"timeout": 1, "child": 1, "catch": 2, "finally": 2}.get(kind) or rng.randint(2, 3)
-    return [kind, *(random_tree(rng, names, depth - 1) for _ in range(count))]
+    return [kind, *(random_tree(rng, names, depth - 1, bookings) for _ in range(count))]
 
 
 def act(d, rng, may_fail):
@@ -102,10 +108,11 @@ def act(d, rng, may_fail):
             d.report(key)
 
 
-def check(seed):
+def check(seed, undone):
+    undone.clear()
     rng, d = random.Random(seed), CodeDriver()
     may_fail, retries = seed % 2 == 1, 0
-    d.start(d.definitions["main"], {"tree": random_tree(rng, iter(range(10**6)), 3)})
+    d.start(d.definitions["main"], {"tree": random_tree(rng, iter(range(10**6)), 3, rng.choice([0, 2, 10]))})
     for _ in range(5000):
         if d.state.executions.awake:
             act(d, rng, may_fail)
@@ -125,7 +132,11 @@ def check(seed):
     )
     errors = {x.error.code for x in d.executions.values() if x.error is not None}
     assert errors <= {"refused", "cancelled", "cannot_continue"}, [x.error for x in d.executions.values()]
-    assert set(Counter(d.written).values()) <= {1}, "a write was repeated"
+    written = Counter(each for each in d.written if each != "unbook")
+    assert set(written.values()) <= {1}, "a write was repeated"
+    received = d.result() if d.root.status == "completed" else []
+    unwanted = [each for each in written if each.startswith("booking") and f"wrote {each}" not in received]
+    assert sorted(undone) == sorted(unwanted)
     d.turns.discard_idle(0)
     if seed % 10 == 0:
         d.check_recordings()
@@ -133,10 +144,10 @@ def check(seed):
 
 @pytest.mark.parametrize("first", range(0, SEEDS, 100))
 def test_every_execution_ends_and_no_write_is_repeated(load, first):
-    load(INTERPRETER)
+    module = load(INTERPRETER)
     for seed in range(first, min(first + 100, SEEDS)):
         try:
-            check(seed)
+            check(seed, module.undone)
         except Exception as error:
             error.add_note(f"seed {seed}")
             raise
