@@ -101,7 +101,7 @@ class _WheelFinder:
         """Return the wheels to upload, each with the names of the machines that it is for."""
         name, machine, wheels = version.package.name, version.machine, list(version.wheels)
         found: dict[Path, list[str]] = {}
-        tried = set()
+        tried: set[str] = set()
         while gap := _first_gap(name, wheels, machine):
             if gap.requirement is None or (library := canonicalize_name(gap.requirement.name)) in (
                 name,
@@ -153,7 +153,7 @@ class _WheelFinder:
             except exits.Stop as error:
                 self._fetched[key] = " ".join(error.message.split())
         if isinstance(found := self._fetched[key], str):
-            raise exits.Stop(f"{problem} ({found})", exits.NOT_OK)
+            raise exits.Stop(problem if "no usable wheels" in found else f"{problem} ({found})", exits.NOT_OK)
         return found
 
 
