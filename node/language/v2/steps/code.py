@@ -38,6 +38,7 @@ class _Response(msgspec.Struct):
     generated: list[tuple[Any, _Count]] = []
     held_signals: list[_Count] = []
     cut_offs: list[tuple[str, str, str, _Count]] = []
+    python: Annotated[str, msgspec.Meta(max_length=8)] = ""
 
 
 def is_code_step(step: Step, level: int = 2) -> bool:
@@ -80,7 +81,8 @@ def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
     """Build the request of a turn of a `code` step from the decoded and decrypted `CallHistory.turn_input`."""
-    session, (seed, started_at, received, outcome, *retried), calls, events, *generated = turn_input
+    session, (seed, started_at, received, outcome, *later), calls, events, *generated = turn_input
+    python, *retried = later or [""]
     if type(session) is list:  # The runner has added the function's credentials.
         session = session[0]
     request = {"execution_id": execution_id, "session": session, "events": events}
@@ -93,6 +95,7 @@ def turn_request(
             "has_exact_result": inputs.get(EXACT_RESULT) is True,
             "received": received,
             "has_ended": bool(outcome),
+            "python": python,
             "retried": retried,
             "generated": [item["item"] for items in generated for item in items],
             "calls": [
@@ -138,6 +141,7 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step])
         generated,
         found.held_signals,
         found.cut_offs,
+        python=found.python,
     )
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
 
