@@ -168,7 +168,7 @@ def prepare_compensation(site: CallSite, arguments: dict[str, Any]) -> None:
 
 
 def _storable(write: UserStepType | None, defaults: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stored form of the defaults that have one. The compensation finds the others in the write's signature."""
+    """Return the stored form of the defaults that have one. The others are read from the signature when needed."""
     found = {}
     for name, value in defaults.items():
         with contextlib.suppress(ConversionError, StepFailed):
