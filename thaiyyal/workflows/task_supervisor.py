@@ -83,7 +83,7 @@ class TaskSupervisor:
         return self.raised
 
     def log_unretrieved(self) -> None:
-        """Only log the exceptions that are still unretrieved, because the function ends for another reason."""
+        """Log the unretrieved exceptions without raising them, because the function ends for another reason."""
         for error in self._take_unretrieved():
             self._report_ignored(error)
 
