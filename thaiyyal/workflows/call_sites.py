@@ -432,7 +432,8 @@ def _policy_of(source: FunctionSource, node: ast.Call) -> Policy:
     for name, value in policy.items():
         if not _is_json(value):
             text = (
-                f"the policy's {name} must be known at deployment; use a literal or a module-level constant. "
+                f"the policy's {name} must be known at deployment; use a literal or a module-level constant, "
+                "and a finite number for a duration. "
                 'To limit calls by one of their arguments, use a key such as "item.customer"'
             )
             raise WorkflowInvalid(text, source.file, node.lineno)

@@ -14,7 +14,7 @@ from thaiyyal import ExecutionFailed
 
 SHOP = """
     import asyncio
-    from decimal import Decimal
+    from decimal import ROUND_DOWN, ROUND_HALF_UP, Decimal, getcontext
     from thaiyyal import CallFailed, step_type, workflow
 
     @step_type("price", effect="read")
@@ -69,6 +69,32 @@ SHOP = """
         found = await ctx.child(amounts, Decimal("1.50"))
         return [repr(found), found]
 
+    getcontext().rounding = ROUND_HALF_UP
+
+    class Unprintable:
+        def __str__(self):
+            raise KeyError
+
+    def round_and_log(ctx):
+        cyclic = []
+        cyclic.append(cyclic)
+        ctx.log(Unprintable(), huge=2**70, nan=float("nan"), cyclic=cyclic, **{"\\ud800": "\\ud800"})
+        rounded = str(Decimal("2.665").quantize(Decimal("0.01")))
+        getcontext().rounding = ROUND_DOWN
+        return rounded
+
+    @step_type("rounded", effect="read")
+    def rounded(ctx):
+        return round_and_log(ctx)
+
+    @step_type("rounded_async", effect="read")
+    async def rounded_async(ctx):
+        return round_and_log(ctx)
+
+    @workflow
+    async def rounding(ctx):
+        return [await ctx.call(rounded), await ctx.call(rounded_async), round_and_log(ctx)]
+
     @workflow
     async def stuck(ctx):
         while True:
@@ -106,6 +132,16 @@ def test_an_order_waits_for_its_approval_and_its_signal(client):
     client.signal(id, "approval:approval", {"approved": True})
     assert client.wait(id).final_output == "7:1200.0"
     assert [line.text for line in eventually(lambda: client.logs(id), what="the log")] == ["charged 7:1200.0"]
+
+
+def test_functions_and_steps_round_like_their_module_and_can_log_anything(client):
+    for _ in range(2):
+        execution = client.run(workflow_id="rounding")
+        assert execution.final_output == ["2.67"] * 3
+    eventually(lambda: len(client.logs(execution.id)) == 3, what="the log")
+    for line in client.logs(execution.id):
+        assert line.text == "<Unprintable: str() raised KeyError>"
+        assert line.fields == {"huge": str(2**70), "nan": "nan", "cyclic": "[[...]]", "?": "?"}
 
 
 def test_an_http_error_has_its_status_and_a_limit_can_use_an_argument(client):

@@ -1,6 +1,7 @@
 """Tests the `workflows` fixture with workflow functions, both with and without replays."""
 
 import asyncio
+import decimal
 import itertools
 import time
 from dataclasses import dataclass
@@ -225,3 +226,26 @@ def test_an_exception_of_a_write_is_printed_and_blocks_the_compensations(workflo
     with pytest.raises(Failed, match="in-doubt write of step charge"):
         workflows.run(twice)
     assert "test_code_workflows.py" in capsys.readouterr().err.splitlines()[1]
+
+
+def test_steps_and_functions_have_their_own_decimal_context_and_can_log_anything(engine):
+    def change(ctx):
+        ctx.log(10**5000, field=10**5000)
+        found, decimal.getcontext().rounding = decimal.getcontext().rounding, decimal.ROUND_DOWN
+        return found
+
+    @step_type("plain", effect="read")
+    def plain(ctx):
+        return change(ctx)
+
+    @step_type("awaited", effect="read")
+    async def awaited(ctx):
+        return change(ctx)
+
+    @workflow
+    async def rounding(ctx):
+        return [change(ctx), await ctx.call(plain), await ctx.call(awaited), await ctx.call(awaited)]
+
+    with decimal.localcontext(rounding=decimal.ROUND_HALF_UP) as context:
+        assert engine.run(rounding) == ["ROUND_HALF_UP"] * 4
+        assert context.rounding == decimal.ROUND_HALF_UP

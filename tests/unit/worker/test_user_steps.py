@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import decimal
 import enum
 import json
 import time
 from collections import OrderedDict, UserDict
 from collections.abc import Mapping
+from contextvars import Context, ContextVar
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -42,6 +45,7 @@ from node.worker.python_steps.user_steps import (
     to_plain,
 )
 from tests.transcripts import Transcribed, transcribed
+from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import describe
@@ -80,6 +84,40 @@ def attempt() -> FakeAttempt:
 def run(function: Any, inputs: list[Any], data: dict[str, Any] | None = None) -> Any:
     step = Step("it", "mine", data)
     return adapt(describe(function, name="mine")).run(step, inputs, RunState(), Services())
+
+
+def test_a_step_in_any_thread_gets_its_own_copy_of_the_modules_context(attempt):
+    currency = ContextVar("currency")
+
+    def rounding():
+        found, decimal.getcontext().rounding = decimal.getcontext().rounding, decimal.ROUND_DOWN
+        return [found, currency.get()]
+
+    async def rounding_async():
+        return rounding()
+
+    def load():
+        currency.set("EUR")
+        decimal.getcontext().rounding = decimal.ROUND_HALF_UP
+        module = ModuleContext(Context())
+        return [adapt(describe(each, name="mine"), module).run for each in (rounding, rounding_async)]
+
+    def run_all(plain, awaited):
+        current_attempt.set(attempt)
+        arguments = Step("it", "mine", None), [], RunState(), Services()
+        return [plain(*arguments), asyncio.run(awaited(*arguments)), plain(*arguments)]
+
+    assert Context().run(run_all, *Context().run(load)) == [["ROUND_HALF_UP", "EUR"]] * 3
+
+
+def test_a_step_can_log_anything(attempt):
+    def chatty(ctx):
+        ctx.log(10**5000, huge=2**64, size=Size.LARGE, **{f"field{number}": number for number in range(500)})
+
+    run(chatty, [])
+    [(_, text, fields)] = attempt.logs
+    assert (text, len(fields)) == ("<int: str() raised ValueError>", 100)
+    assert (fields["huge"], fields["size"], fields["field1"]) == (str(2**64), "Size.LARGE", 1)
 
 
 class Size(enum.Enum):

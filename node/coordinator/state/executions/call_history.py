@@ -115,9 +115,7 @@ class CallHistory(Struct, array_like=True):
             b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value
             for each in self.events[first:]
         ]
-        later = (
-            (self.python, *retried) if self.python or retried else ()
-        )  # A runner of 0.23.0 takes four facts.
+        later = (self.python, *retried) if self.python or retried else ()  # 0.23.0 accepts only four facts.
         facts = _encode((self.seed, self.started_at, self.received, self.outcome, *later))
         parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)
         if self.session is None and self.generated:

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from node.coordinator.leader.scheduling.lanes import labels_of
+from node.coordinator.leader.scheduling.lanes import PYTHON_LABEL, labels_of
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, SHORT_TASK_S, Worker
@@ -15,6 +15,7 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.program import OVERHEAD_S
 from node.coordinator.state.timers import TimerKey
+from node.worker.capabilities import WorkerCapabilities
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, make_plan
 
@@ -52,6 +53,19 @@ def test_the_worker_with_the_most_free_capacity_gets_the_next_attempt():
     assert assigned(made) == {"a": ["0", "1", "2"], "b": ["3"]}
     assert len(made) == 1
     assert made.running == 4
+
+
+def test_a_turn_waits_for_a_worker_with_its_python_unless_there_is_none():
+    plan = chain(1)
+    machine = Machine(plan)
+    made = scheduler(old=1, new=5)
+    made.workers["old"].capabilities = WorkerCapabilities(python="3.11")
+    made.workers["new"].capabilities = WorkerCapabilities(python="3.13")
+    for id, python in (("first", "3.11"), ("second", "3.11"), ("other", "3.12")):
+        made.push(ready(machine, plan, id), "default", 5, labels=((), ((PYTHON_LABEL, python),)))
+    assert assigned(made) == {"old": ["first"], "new": ["other"]}
+    made.workers["old"].capacity = 0
+    assert assigned(made) == {"new": ["second"]}
 
 
 def test_an_attempt_skips_the_queue_only_while_nothing_waits():
