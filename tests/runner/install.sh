@@ -36,6 +36,7 @@ install_program() {
   postgres) debian postgresql ;;
   promtool) debian prometheus ;;
   qemu) debian qemu-system-x86 linux-image-cloud-amd64 busybox-static ;;
+  python-3.13) once python-3.13 other_python 3.13 ;;
   rabbitmq) once rabbitmq conda_environment rabbitmq-server=4.2.5 ;;
   redis) debian redis-server ;;
   rsyslog) debian rsyslog rsyslog-gnutls ;;
@@ -96,6 +97,11 @@ once() {
 conda_environment() {
   mkdir -p "$folder/conda-meta" && touch "$folder/conda-meta/history" &&
     micromamba install -y -q -p "$folder" -c conda-forge "$@" >/dev/null
+}
+
+# other_python VERSION installs an interpreter with the libraries that a package host provides.
+other_python() {
+  conda_environment "python=$1" && "$python" -m uv pip install -q --python "$folder/bin/python" msgspec
 }
 
 # Each Python tool gets its own environment, because its pins or its licence (PM4Py: AGPL) do not fit ours.
