@@ -162,7 +162,7 @@ class PackageIndex(UvCommand):
                 raise WheelsUnavailable(
                     f"uv did not link {package['name']} into {work}, which must support symbolic links"
                 )
-            listed: Mapping[str, str] = next(iter(package.get("wheels", ())), {})
+            listed: Mapping[str, Any] = next(iter(package.get("wheels", ())), {})
             # The link leads to the unchanged content of the wheel in uv's cache.
             wheels.append(repack(link.resolve().parent, self.scratch, listed.get("name", ""), rule))
             self.original_hashes[wheels[-1]] = listed.get("hashes", {}).get("sha256", "")
