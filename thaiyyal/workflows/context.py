@@ -266,6 +266,8 @@ class WorkflowContext:
     async def _signal(self, call: _Prepared, hint: Any) -> Any:
         """Return the next payload that has the type. The node refuses the others, unless it cannot tell."""
         site, arguments, location = call
+        if hint is None and self._run.version > 1:  # The payload can have type tags.
+            hint = Any
         while True:
             payload = (await self._run.call(*call))["payload"]
             try:
