@@ -44,6 +44,7 @@ SHOP = """
             print("print", who)
             logging.warning("logging %s", who)
             ctx.undo(echo, text=who)
+            await ctx.with_policy(undo=echo).call(echo, text=who)
         await ctx.with_policy(concurrency={"max": 1, "key": "item.text", "scope": "workflow"}).call(echo, text=who)
         await ctx.call(echo, text=who + "." * 100_000)
         await ctx.child(inner, text=who)
