@@ -168,14 +168,12 @@ class FunctionRun:
     def _run_until_idle(self) -> None:
         with contextlib.suppress(_Abandoned):
             self.loop.run_until_idle()
-            if (
-                self.main is not None
-                and not self._has_returned
-                and not self._is_abandoned
-                and self.supervisor.should_interrupt(is_stuck=not self.open, is_cancelled=self._is_cancelled)
+            main = None if self._has_returned or self._is_abandoned else self.main
+            if main and self.supervisor.should_interrupt(
+                is_stuck=not self.open, is_cancelled=self._is_cancelled
             ):
                 self.activity.is_ending = True
-                self.main.cancel()
+                main.cancel()
                 self.loop.run_until_idle()
         if not self.outcome and not self._mismatch and not self.open:
             text = (
