@@ -184,6 +184,7 @@ FAMILIES: Final[dict[str, Family]] = {
             engine.EventsCall,
             ASKED["engine.why"],
             ASKED["engine.by_key"],
+            ASKED["engine.types"],
             ASKED["engine.workflow"],
             ASKED["engine.workflows"],
             CommandCall,

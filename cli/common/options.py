@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -176,7 +177,11 @@ def input_options_hint(paths: Iterable[str], workflow: str | None = None) -> str
 
     `workflow` is the definition's JSON, which shows which inputs are files.
     """
-    names = dict.fromkeys(path.removeprefix("inputs.") for path in paths)
+    fields = (path.removeprefix("inputs.") for path in paths)
+    # The path of a code workflow's input can lead into a record.
+    names = dict.fromkeys(
+        each if f'"{each}"' in (workflow or "") else re.split(r"[.\[]", each)[0] for each in fields
+    )
     files = _inputs_of_type(json.loads(workflow), "bytes") if workflow is not None else set()
     given = [
         f"--file {shlex.quote(name)}=PATH" if name in files else f"--input {shlex.quote(name)}=VALUE"

@@ -81,7 +81,7 @@ class DeployedFunctions:
             tenant, locks, {} if new_key is None else {new_key.id: new_key.seed}
         )
         if keys is None:
-            return value, False
+            return value, self._replayer.node.vault.encryptor(tenant) is not None
         if isinstance(keys, str):
             return UNREAD, True
         return await offload_if_large(len(value), partial(keys.decrypt, value)), True

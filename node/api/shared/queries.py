@@ -258,6 +258,28 @@ class SendSignalByKey(SendSignalToStep, frozen=True, tag=510):
         )
 
 
+class GetDeclaredTypes(Query[str], frozen=True):
+    """Returns the `types` of an execution's workflow or of a registered one, as JSON. It needs feature level 21."""
+
+    method = "engine.types"
+    allowed_callers = "any node"
+    tenant: str
+    workflow_id: str = ""
+    version: VersionPin = None
+    execution_id: str = ""
+
+    async def execute(self, leader: Coordinator) -> str:
+        x = (await leader.executions.live_or_ended(self.execution_id))[0] if self.execution_id else None
+        if x is not None and self.version is None:
+            compiled = await leader.definition_cache.compiled(await leader.definitions.payload_of(x), x.plan)
+        else:
+            id = self.workflow_id if x is None else x.workflow_id
+            compiled = await leader.workflows.compiled_version(
+                leader.workflows.version_for_start(self.tenant, id, self.version)
+            )
+        return msgspec.json.encode(compiled.types).decode()
+
+
 class GetHistory(Query[list[ExecutionEvent]], frozen=True):
     """Lists an execution's events with `seq > after`. Raises NotFound."""
 

@@ -2,42 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from node.api.call import Call
-from node.cluster.rpc.queries import Query
+from node.api.shared.queries import GetDeclaredTypes
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid
 from node.feature_levels import LEVEL_0_24
 from node.language.declared_types import DeclaredTypes
 from node.language.rounded_numbers import rounded_decimal, with_visible_rounding
 from thaiyyal.api.workflows.names import VersionPin
-
-if TYPE_CHECKING:
-    from node.coordinator.coordinator import Coordinator
-
-
-class GetDeclaredTypes(Query[str], frozen=True):
-    """Returns the `types` of an execution's workflow or of a registered one, as JSON. It needs feature level 21."""
-
-    method = "engine.types"
-    allowed_callers = "any node"
-    tenant: str
-    workflow_id: str = ""
-    version: VersionPin = None
-    execution_id: str = ""
-
-    async def execute(self, leader: Coordinator) -> str:
-        x = (await leader.executions.live_or_ended(self.execution_id))[0] if self.execution_id else None
-        if x is not None and self.version is None:
-            compiled = await leader.definition_cache.compiled(await leader.definitions.payload_of(x), x.plan)
-        else:
-            id = self.workflow_id if x is None else x.workflow_id
-            compiled = await leader.workflows.compiled_version(
-                leader.workflows.version_for_start(self.tenant, id, self.version)
-            )
-        return msgspec.json.encode(compiled.types).decode()
 
 
 async def refuse_rounded_decimals(

@@ -168,7 +168,9 @@ def _has_further_rules(shape: Shape) -> bool:
     if shape.is_model:
         return True
     if dataclasses.is_dataclass(kind):
-        is_generated = getattr(getattr(kind.__init__, "__code__", None), "co_filename", "") == "<string>"
+        is_generated = (
+            getattr(getattr(shape.kind.__init__, "__code__", None), "co_filename", "") == "<string>"
+        )
         return not is_generated or hasattr(kind, "__post_init__")
     if kind is Union:  # Data must fit only one of the records.
         return sum(each.is_record for each in shape.parts) > 1

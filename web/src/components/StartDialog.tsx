@@ -53,7 +53,7 @@ export function InputFields({ definition, values, onChange, problems, isDefiniti
   return (
     <LanguageVersionContext value={definition.language === 2 ? 2 : 1}>
       {declared.map(([name, declaration]) => {
-        const problem = problems?.find((one) => one.path === `inputs.${name}` && !dismissed.includes(one))
+        const problem = problems?.find((one) => isAtInput(one.path, name) && !dismissed.includes(one))
         return (
           <InputField
             key={name}
@@ -231,4 +231,9 @@ export function StartDialog({ workflow, pin: shownBy = "", previous, onClose }: 
       </Form>
     </Dialog>
   )
+}
+
+/** Return whether a problem's path is an input, or a field or an item inside it. */
+function isAtInput(path: string, name: string) {
+  return [".", "["].some((next) => `${path}.`.startsWith(`inputs.${name}${next}`))
 }

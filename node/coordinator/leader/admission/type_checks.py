@@ -45,7 +45,7 @@ class FunctionAccess(Protocol):
     async def plaintext(
         self, tenant: str, value: bytes, new_key: NewDataKey | None, *, reads_files: bool
     ) -> tuple[bytes, bool]:
-        """Return a value with its payloads loaded and decrypted, or `UNREAD`, and whether it is classified."""
+        """Return a value with its payloads loaded and decrypted, or `UNREAD`, and whether it is encrypted."""
 
     async def refusal(
         self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
@@ -74,14 +74,14 @@ class TypeChecks:
         given, needs_code = inputs or _NO_INPUTS, types.inputs_need_code
         if not (needs_code or _TAG in given or is_opaque(given)):
             return
-        plain, is_classified = await self._plaintext(tenant, given, new_key, needs_code)
+        plain, is_encrypted = await self._plaintext(tenant, given, new_key, needs_code)
         if plain == UNREAD:
             return
         values = await _run(plain, lambda _: codec.decode(plain))
         issues = [] if plain is given else await _run(plain, partial(type_problems, types, values))
         problems = [Problem(each.path, each.message) for each in issues]
         if not problems and (found := await self._ask(tenant, compiled, None, plain, values, needs_code)):
-            path, reason = found[0], _reason(found[1], is_classified)
+            path, reason = found[0], _reason(found[1], is_encrypted)
             text = f"input {path!r}: {reason}" if path else f"inputs: {reason}"
             problems = [Problem(f"inputs.{path}".removesuffix("."), text)]
         if problems:
@@ -115,12 +115,12 @@ class TypeChecks:
     ) -> None:
         if (types := compiled.types) is None or (schema := types.of_signal(name)) is None:
             return
-        plain, is_classified = await self._plaintext(tenant, payload, new_key, schema.needs_code)
+        plain, is_encrypted = await self._plaintext(tenant, payload, new_key, schema.needs_code)
         value = await _run(plain, lambda _: codec.decode(plain))
         if mismatch := await _run(plain, partial(types.mismatch, schema, value)):
             problem = Problem(f"payload{mismatch.path}", f"payload{mismatch.path} {mismatch.text}")
         elif found := await self._ask(tenant, compiled, name, plain, value, schema.needs_code):
-            problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_classified)}")
+            problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_encrypted)}")
         else:
             return
         text = f"signal {name} was not accepted: {problem.message}"
@@ -157,6 +157,6 @@ async def _run(value: bytes, work: Callable[[int], T]) -> T:
     return await asyncio.to_thread(work, thread_steps_max)
 
 
-def _reason(text: str, is_classified: bool) -> str:
-    """Return the message of a validator, unless it may quote classified data. Triggers store such errors."""
-    return "it is refused by the validation of its type" if is_classified else text
+def _reason(text: str, is_encrypted: bool) -> str:
+    """Return the message of a validator, unless it may quote encrypted data. Triggers store errors unencrypted."""
+    return "it is refused by the validation of its type" if is_encrypted else text
