@@ -119,7 +119,7 @@ def _evaluated_parts(node: ast.AST) -> list[ast.AST]:
     if isinstance(node, _FUNCTIONS):
         return [*node.args.defaults, *filter(None, node.args.kw_defaults), *node.body]
     if isinstance(node, ast.Call) and last_name(node.func) == "signal":
-        return node.args[:1]
+        return [*node.args[:1]]
     return list(ast.iter_child_nodes(node))
 
 

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from node.features.executions.explanations.functions import explain_function
 from tests.support.asyncio_programs.histories import record, replayed
 from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import loaded
@@ -89,6 +90,8 @@ def test_the_history_has_the_python_of_the_latest_turn(drive, monkeypatch):
     d.run()
     [letter] = d.state.deadletters.letters.values()
     assert "Start a worker with Python 3.9" in letter.error.message
+    _, advice = explain_function(d.state, d.root, d.state.definitions[d.root.plan].program)
+    assert advice.startswith("start a worker with Python 3.9")
 
 
 def run_on(python, *arguments, given=None):

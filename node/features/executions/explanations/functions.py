@@ -33,6 +33,11 @@ def explain_function(state: State, x: Execution, program: Program) -> tuple[str,
     if x.calls is None or attempt is None or x.failed is not None:
         return None
     if is_nondeterministic(state, x, program):
+        if f"last ran on Python {x.calls.python}," in state.deadletters.letters[attempt.dead].error.message:
+            return (
+                "paused, because a replay of the function differs on another version of Python",
+                f"start a worker with Python {x.calls.python}, and run: thaiyyal-node executions resume {x.id}",
+            )
         return (
             "paused, because a replay of the function differs from its history",
             f"fix the code, deploy it, and run: thaiyyal-node workflows migrate {x.workflow_id} {x.id} --to live",
