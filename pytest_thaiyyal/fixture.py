@@ -7,7 +7,6 @@ import math
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from types import NoneType
 from typing import Any
 
 from node.api.responses.render import execution_json
@@ -17,6 +16,7 @@ from node.coordinator.run.lifecycle.business_keys import StartOptions
 from node.coordinator.state.executions.execution import Execution
 from node.errors import RequestInvalid, TooLarge
 from node.language import codec
+from node.language.declared_types import DeclaredTypes
 from node.language.values import Value
 from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import Catalog, problems_text
@@ -24,8 +24,8 @@ from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
-from thaiyyal.contract.conversion import ConversionError, dump, hints_of, to_data
-from thaiyyal.contract.invocation import hint_of
+from thaiyyal._transport.values import for_receiver
+from thaiyyal.contract.conversion import ConversionError, hints_of
 from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.call_sites import step_declaration
@@ -77,8 +77,9 @@ class Workflows:
         runner = self._runner
         workflow_id = runner.catalog.add(workflow)
         compiled = runner.register(workflow_id, runner.catalog.definition(workflow_id))
-        is_function = compiled.control.code_step is not None
-        given = _function_inputs(workflow_id, inputs) if is_function else _to_value(inputs, "inputs")
+        given = {name: _to_value(each, name, compiled.types) for name, each in inputs.items()}
+        if compiled.control.code_step is not None:
+            given[EXACT_RESULT] = True
         context = codec.encode(given) if given else None
         try:
             context = context if compiled.bind is None else compiled.bind(context)
@@ -198,11 +199,11 @@ class ExecutionHandle:
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""
         __tracebackhide__ = True
-        x, value = self._live(), codec.encode(_to_value(payload, "payload"))
+        x = self._live()
+        types = self._runner.plans[x.plan].definition.types
+        value = codec.encode(_to_value(payload, "payload", types, name))
         command = signal_command(self._world.state, x, name, value)
-        if self._runner.plans[x.plan].definition.types and (
-            refusal := _refusal_of_code(x.workflow_id, name, value)
-        ):
+        if types and (refusal := _refusal_of_code(x.workflow_id, name, value)):
             fail(f"signal {name} was not accepted: {refusal}")
         self._apply(command)
 
@@ -272,25 +273,6 @@ def _seconds(duration: float | timedelta) -> float:
     return seconds
 
 
-def _function_inputs(workflow_id: str, inputs: Mapping[str, Any]) -> Value:
-    """Return the inputs as a parent function sends them. JSON data stays as it is, as in a start request."""
-    __tracebackhide__ = True
-    function, found = workflows.registered()[workflow_id].function, dict(inputs)
-    for name, value in inputs.items():
-        try:
-            if not _is_json(value):
-                found[name] = dump(value, hint_of(function, name), name)
-        except ConversionError as error:
-            fail(f"the inputs of workflow {workflow_id} are invalid: {error}")
-    return from_result(found | {EXACT_RESULT: True}, "inputs")
-
-
-def _is_json(value: Any) -> bool:
-    if type(value) is dict:
-        return all(type(key) is str and _is_json(each) for key, each in value.items())
-    return all(map(_is_json, value)) if type(value) is list else type(value) in (str, int, bool, NoneType)
-
-
 def _refusal_of_code(workflow_id: str, signal: str | None, value: bytes | None) -> str:
     """Return why a node would refuse the payload of a signal, or else the inputs of a start, or ""."""
     declared = workflows.registered().get(workflow_id)
@@ -298,10 +280,10 @@ def _refusal_of_code(workflow_id: str, signal: str | None, value: bytes | None) 
     return ": ".join(filter(None, found or ()))
 
 
-def _to_value(value: Any, name: str) -> Value:
-    """Return a value as a node receives it from the Python client."""
+def _to_value(value: Any, name: str, types: DeclaredTypes | None = None, signal: str | None = None) -> Value:
+    """Return an input or a payload as a node receives it from the Python client."""
     __tracebackhide__ = True
     try:
-        return from_result(to_data(value, name), name)
+        return from_result(for_receiver({} if types is None else types.python, value, name, signal), name)
     except ConversionError as error:
         fail(str(error))

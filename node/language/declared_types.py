@@ -83,6 +83,8 @@ class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
     signals: dict[str, Schema] = {}
     other_signals: Schema | None = None
     definitions: dict[str, Schema] = msgspec.field(default={}, name="$defs")
+    python: dict[str, Any] = {}
+    """The annotations for the Python client (thaiyyal/contract/conversion/remote_hints.py). No check uses them."""
 
     @property
     def inputs_need_code(self) -> bool:

@@ -23,6 +23,7 @@ from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.paging import get_pages, page_query
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
+from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.access.signing import signed_fields
 from thaiyyal.api.approvals.change_requests import ApprovalOptions, ChangeRequestWaiter
 from thaiyyal.api.executions import forks
@@ -250,7 +251,7 @@ class Client:
             workflow=workflow,
             workflow_id=workflow_id,
             version=version,
-            inputs=await upload_large_fields(self._connection, inputs),
+            inputs=inputs,
             priority=priority,
             tags=tags,
             idempotency_key=idempotency_key or new_idempotency_key(),
@@ -259,6 +260,9 @@ class Client:
             start_at=start_at,
         )
         body, key = start_body(request), request.idempotency_key
+        if inputs is not None:
+            inputs = await Receivers(self._connection).inputs(body)
+            body["inputs"] = await upload_large_fields(self._connection, inputs)
         if not wait_s:
             return parse_execution(await self._connection.call("POST", "/v1/executions", body=body, key=key))
         until = time.monotonic() + wait_s
@@ -530,6 +534,7 @@ class Client:
     ) -> Execution:
         """Skip a waiting or failed step, and continue with `value` as its result. See `retry` for the consents."""
         what = f"steps/{_quote_segment(step)}/skip"
+        value = await Receivers(self._connection).result(execution_id, value)
         value = await upload_if_large(self._connection, value)
         return await self._control_execution(
             execution_id,
@@ -557,6 +562,7 @@ class Client:
         If it did, its compensation runs and receives `result`.
         """
         what = f"steps/{_quote_segment(step)}/resolve"
+        result = await Receivers(self._connection).result(execution_id, result)
         result = await upload_if_large(self._connection, result)
         return await self._control_execution(
             execution_id, what, took_effect=took_effect, result=result, path=list(path), reason=reason, by=by
@@ -695,12 +701,16 @@ class Client:
         execution with that business key can receive the signal. `start` can also have `version`, `priority` and `tags`.
         """
         url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
+        receivers = Receivers(self._connection)
+        payload = await receivers.payload(execution_id, name, payload, start)
         payload = await upload_if_large(self._connection, payload)
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key}
         if start is not None:
-            inputs = await upload_large_fields(self._connection, start.get("inputs", {}), {})
-            body["start"] = {**start, "inputs": inputs}
+            inputs = await receivers.inputs(
+                {"inputs": {}, **start, "workflow_id": execution_id.partition("/")[0]}
+            )
+            body["start"] = {**start, "inputs": await upload_large_fields(self._connection, inputs, {})}
         if step or path:
             body |= {"step": step, "path": list(path)}
         elif require_path:

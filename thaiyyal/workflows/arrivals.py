@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Union
 
 from thaiyyal.contract.conversion import ConversionError, hints_of, problem_of
 from thaiyyal.contract.conversion.loading import load_shape
+from thaiyyal.contract.conversion.remote_hints import describe
 from thaiyyal.contract.conversion.schemas import SchemaWriter
 from thaiyyal.contract.conversion.shapes import ARRAYS, Shape, shape_of
 from thaiyyal.contract.type_hints import Json
@@ -70,8 +71,27 @@ def declared_types(declared: DeclaredWorkflow) -> Json:
         "signals": {name: each for name, each in signals.items() if each or others},
         "other_signals": others,
         "$defs": writer.definitions,
+        "python": _annotations(declared),
     }
     return {key: value for key, value in found.items() if value}
+
+
+def _annotations(declared: DeclaredWorkflow) -> Json:
+    """Describe the annotations for the Python client. The name "" stands for all other inputs or signals."""
+    named, start = _input_shapes(declared)
+    inputs = {name: [each] for name, each in ((start.fields if start else {}) | named).items()}
+    for each in inspect.signature(declared.function).parameters.values():
+        if each.kind is each.VAR_KEYWORD or (start and each.name == BATCH):
+            inputs[""] = [shape_of(Any if each.name == BATCH else hints_of(declared.function)[each.name])]
+    signals = {
+        each.name or "": _signal_shapes(declared, each.name) for each in call_sites_of(declared).signals
+    }
+    roots = list(dict.fromkeys(shape for each in (*inputs.values(), *signals.values()) for shape in each))
+    found = {
+        kind: {name: sorted(set(map(roots.index, shapes))) for name, shapes in group.items()}
+        for kind, group in (("inputs", inputs), ("signals", signals))
+    }
+    return {**found, "table": describe(roots)} if roots else {}
 
 
 def refusal_of(declared: DeclaredWorkflow, signal: str | None, value: Any) -> tuple[str, str] | None:

@@ -1,7 +1,7 @@
 """The client's Python values, and generated defaults in forks, time travel and bundles, on a node that encrypts."""
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from decimal import Decimal
 from zoneinfo import ZoneInfo
@@ -14,7 +14,7 @@ from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import embedded_node, run_cli
 from tests.support.rigs.classification_rig import options, person
 from tests.support.rigs.code_rig import loaded
-from thaiyyal import ApiError, File, Start
+from thaiyyal import File, Start
 
 SHOP = """\
 import hashlib
@@ -112,7 +112,7 @@ def test_the_values_of_the_client_arrive_unchanged(client, tmp_path, size):
         )
         inputs = {"parcel": first, "price": Decimal("12.50"), "at": AT}
         id = client.start(workflow_id="ship", inputs=inputs).id
-        client.signal(id, "more", replace(second, customer=Customer(fullName="Ann", note="rear door")))
+        client.signal(id, "more", asdict(second) | {"customer": Customer(fullName="Ann", note="rear door")})
         assert result_of(client, id) == shop.described(*inputs.values(), second)
 
 
@@ -135,7 +135,7 @@ def test_a_value_that_cannot_be_sent_is_refused_with_its_field(client, content):
     assert "hunter2" not in str(refused.value)
 
 
-def test_a_graph_gets_a_datetime_with_its_offset_and_refuses_a_decimal_as_a_number(client):
+def test_a_graph_gets_a_datetime_with_its_offset_and_a_decimal_as_a_number(client):
     values = {"at": "{{ inputs.at }}", "same": "{{ dateDiff(inputs.other, inputs.at) == 0 }}"}
     graph = {
         "language": 2,
@@ -144,9 +144,9 @@ def test_a_graph_gets_a_datetime_with_its_offset_and_refuses_a_decimal_as_a_numb
     }
     found = client.run(graph, inputs={"at": AT, "other": AT}).final_output
     assert found == {"at": "2027-03-26T09:00:00+01:00", "same": True}
-    with pytest.raises(ApiError) as refused:
-        client.start(graph, inputs={"price": Decimal("12.50")})
-    assert refused.value.code == "inputs_invalid"
+    graph["nodes"][0]["data"]["values"] = {"sum": "{{ inputs.price + inputs.tax }}"}
+    found = client.run(graph, inputs={"price": Decimal("12.50"), "tax": Decimal("1.25")}).final_output
+    assert found == {"sum": 13.75}
 
 
 @pytest.fixture(scope="module")

@@ -31,6 +31,7 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.paging import Listing, get_pages
 from thaiyyal._transport.payloads import upload_if_large
+from thaiyyal._transport.values import for_receiver
 from thaiyyal.api.approvals.details import (
     ApprovalDetails,
     format_approval_step_id,
@@ -243,7 +244,9 @@ class ApprovalCalls:
         An invalid response fails with `decision_invalid`, whose `problems` name the fields, and the step keeps waiting.
         """
         approval = await self.details(approval) if isinstance(approval, str) else approval
-        payload = await upload_if_large(self._connection, approval.payload(choice, fields))
+        payload = await upload_if_large(
+            self._connection, for_receiver({}, approval.payload(choice, fields), "", None)
+        )
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key, "step": approval.step, "path": approval.path}
         url = _execution_path(approval.execution_id, "signals", approval.signal)

@@ -23,6 +23,7 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode, json_key
 from thaiyyal._transport.payloads import upload_large_fields
 from thaiyyal._transport.pending import FIRST_WAIT_S
+from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.executions.starts import Payload, new_idempotency_key, parse_payload
 from thaiyyal.models import TERMINAL, Execution, parse_execution
 
@@ -179,9 +180,11 @@ class TestRunCalls:
         required value is unavailable.
         """
         key = idempotency_key or new_idempotency_key()
-        source["inputs"] = await upload_large_fields(self._connection, source.get("inputs"))
+        definition = parse_payload(workflow)
+        inputs = await Receivers(self._connection).inputs({**source, "workflow": definition})
+        source["inputs"] = await upload_large_fields(self._connection, inputs)
         body = {
-            "workflow": parse_payload(workflow),
+            "workflow": definition,
             "step": step,
             "up_to": up_to,
             "to_end": to_end,

@@ -12,6 +12,7 @@ from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.decoding import decode
 from thaiyyal._transport.key_addresses import fixed_id
 from thaiyyal._transport.payloads import upload_large_fields
+from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.executions.starts import Payload, new_idempotency_key, parse_payload
 from thaiyyal.models import Execution, parse_execution
 
@@ -96,13 +97,18 @@ async def fork(
             "a fork starts either before a step or at an event; pass exactly one of `from_step` and `at`"
         )
     key = new_idempotency_key()
+    definition = None if workflow is None else parse_payload(workflow)
+    target = {"inputs": inputs, "workflow": definition, "version": version}
+    receivers = Receivers(connection)
+    inputs = await receivers.inputs(target, execution_id)
+    results = results and await receivers.result(execution_id, results, "results")
     given = {
         "from_step": from_step,
         "at": at,
         "path": list(path) or None,
         "inputs": None if inputs is None else await upload_large_fields(connection, dict(inputs)),
         "results": None if results is None else await upload_large_fields(connection, dict(results)),
-        "workflow": None if workflow is None else parse_payload(workflow),
+        "workflow": definition,
         "version": version,
         "paused": paused or None,
         "dry_run": dry_run or None,

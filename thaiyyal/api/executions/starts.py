@@ -12,6 +12,7 @@ from typing import Any, Final, Literal
 
 from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal._transport.payloads import upload_large_fields
+from thaiyyal._transport.receivers import Receivers
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.errors import ApiError
 from thaiyyal.models import Execution, parse_execution
@@ -71,7 +72,7 @@ class StartBatch:
     """Sends many starts together. Each has an idempotency key, so resending it is safe."""
 
     def __init__(self, connection: ClusterConnection, starts: Iterable[Start | Payload]) -> None:
-        self._connection = connection
+        self._connection, self._receivers = connection, Receivers(connection)
         given = [one if isinstance(one, Start) else Start(one) for one in starts]
         keyed = [replace(one, idempotency_key=one.idempotency_key or new_idempotency_key()) for one in given]
         self._bodies = list(map(start_body, keyed))
@@ -105,7 +106,8 @@ class StartBatch:
         """Return the body with its large inputs replaced by references. Each file is uploaded only once."""
         if "inputs" not in body:
             return body
-        return {**body, "inputs": await upload_large_fields(self._connection, body["inputs"], uploaded)}
+        inputs = await self._receivers.inputs(body)
+        return {**body, "inputs": await upload_large_fields(self._connection, inputs, uploaded)}
 
     async def _start(self, bodies: Sequence[dict[str, Any]], wait_s: float) -> list[Execution | ApiError]:
         """Send starts, and retry those that a busy cluster rejects."""

@@ -63,6 +63,7 @@ EXCLUDED_OPERATIONS: Final[dict[str, str]] = {
         ("createSession", "renewSession", "endSession"), "it changes the credential of the request"
     ),
     **dict.fromkeys(("getRoot", "getConsoleFile"), _CONSOLE),
+    **dict.fromkeys(("getWorkflowAnnotations", "getExecutionAnnotations"), "only the Python client needs it"),
     **dict.fromkeys(("postGraphql", "getGraphql"), "this is GraphQL itself"),
 }
 """Operations without a field, and why."""

@@ -241,7 +241,7 @@ putCataloguePart listTemplates getTemplate useTemplate listMadeWorkflows getWork
 addBreakpoint listBreakpoints getBreakpoint extendBreakpoint removeBreakpoint
 importWorkflow getDrawnSample findSecrets listIntegrations installIntegration installTemplateCode
 getSuggestions lookForSuggestions getSuggestion planSuggestions trySuggestions declineSuggestion setSuggestionsAuto
-askWhatIf listProjectResources assignProjectResources getDependents
+askWhatIf listProjectResources assignProjectResources getDependents getWorkflowAnnotations getExecutionAnnotations
 putWebhook listWebhooks getWebhook deleteWebhook listWebhookDeliveries createWebhookTest getWebhookTest
 """
 ROUTES = {route.name: route for route in routes()}
