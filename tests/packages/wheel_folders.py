@@ -30,7 +30,7 @@ def wheels_of(name: str, parent: Path) -> Path:
     folder.mkdir(parents=True)
     build(name, folder)
     for library in libraries_of(name):
-        _pack(distribution(library), folder)
+        pack_installed(distribution(library), folder)
     return folder
 
 
@@ -63,7 +63,7 @@ def libraries_of(package: str) -> set[str]:
     return {name for name, _ in seen}
 
 
-def _pack(library: Distribution, folder: Path) -> None:
+def pack_installed(library: Distribution, folder: Path) -> None:
     tags = [
         line[5:].split("-") for line in library.read_text("WHEEL").splitlines() if line.startswith("Tag: ")
     ]
