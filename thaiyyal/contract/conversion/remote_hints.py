@@ -6,6 +6,7 @@ A description is a table with one entry for each type. An entry refers to other 
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path, PurePath
@@ -62,8 +63,10 @@ def hint_for(value: Any, table: list[Json], positions: Sequence[int]) -> Any:
         seen[id(part)] = type(part)
         if isinstance(part, Mapping):
             pending += [*part, *part.values()]
+        elif isinstance(part, list | tuple | set | frozenset | deque):
+            pending += part
         else:
-            pending += part if isinstance(part, tuple(ARRAYS.values())) else (fields_of(part) or {}).values()
+            pending += (fields_of(part) or {}).values()
     return _hint(json.dumps(table), tuple(positions), frozenset(seen.values()))
 
 
