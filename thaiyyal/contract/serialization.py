@@ -71,13 +71,42 @@ def pack(value: Any) -> bytes:
     """Serialize a value, or raise `NotPlain`."""
     try:
         try:
-            return _encode(value).encode("utf-8", "surrogatepass")
-        except _NeedsMarks:
-            return _pack_with_attachments(value)
+            return _pack(value)
+        except TypeError:  # `json` accepts only strings and numbers as keys.
+            return _pack(_with_text_keys(value))
     except RecursionError:
         raise NotPlain("it is nested too deeply, or contains itself") from None
     except (TypeError, ValueError, AttributeError) as error:
         raise NotPlain(str(error)) from None
+
+
+def _pack(value: Any) -> bytes:
+    try:
+        return _encode(value).encode("utf-8", "surrogatepass")
+    except _NeedsMarks:
+        return _pack_with_attachments(value)
+
+
+def _with_text_keys(value: Any) -> Any:
+    """Replace the keys that are dates, UUIDs, decimals or enum members."""
+    if dataclasses.is_dataclass(value):
+        value = _to_json_value(value)
+    if isinstance(value, list | tuple | deque):
+        return [_with_text_keys(each) for each in value]
+    if not isinstance(value, Mapping):
+        return value
+    keys = [key.value if isinstance(key, Enum) else key for key in value]
+    texts = [
+        key.isoformat()
+        if isinstance(key, date | time)
+        else str(key)
+        if isinstance(key, UUID | Decimal)
+        else key
+        for key in keys
+    ]
+    if len(set(texts)) < len(texts):
+        raise NotPlain("a dict with two keys that are equal as strings")
+    return dict(zip(texts, map(_with_text_keys, value.values()), strict=True))
 
 
 def _pack_with_attachments(value: Any) -> bytes:

@@ -115,11 +115,15 @@ def unguarded() -> Iterator[None]:
     if type(loop) is not WorkflowLoop:
         yield
         return
-    own_files, loop.own_files = loop.own_files, ()
+    own_files, loop.own_files, watch = loop.own_files, (), sys.getprofile()
+    if callable(watch):  # It would only slow the conversion down.
+        sys.setprofile(None)
     try:
         yield
     finally:
         loop.own_files = own_files
+        if callable(watch):
+            sys.setprofile(watch)
 
 
 def _audit(event: str, _: object) -> None:

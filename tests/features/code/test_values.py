@@ -130,10 +130,13 @@ def test_deep_records_are_restored_at_every_level(drive):
 
 def test_the_result_of_an_execution_is_plain_data(drive):
     d = drive(
-        main_with("return [await ctx.call(price), {2, 1}, datetime.timedelta(minutes=1), datetime.time(9)]")
+        main_with(
+            "times = datetime.timedelta(minutes=1), {datetime.date(2027, 1, 5): datetime.time(9)}",
+            "return [await ctx.call(price), {2, 1}, *times]",
+        )
     )
     d.begin()
-    assert d.result() == [10.5, [1, 2], 60, "09:00:00"]
+    assert d.result() == [10.5, [1, 2], 60, {"2027-01-05": "09:00:00"}]
 
 
 def test_a_built_in_step_never_gets_asterisks_for_a_secret(drive):

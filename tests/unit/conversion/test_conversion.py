@@ -19,6 +19,7 @@ from typing import (
     Literal,
     NamedTuple,
     NotRequired,
+    Self,
     TypedDict,
     TypeVar,
 )
@@ -104,6 +105,20 @@ class Bank:
     number: str
 
 
+@dataclass
+class Folder:
+    @dataclass
+    class Owner:
+        since: date
+
+    owner: Owner
+    parent: Self | None = None
+
+
+class Listing(BaseModel, Generic[T]):
+    items: list[T]
+
+
 class Point(NamedTuple):
     x: int
     y: int = 0
@@ -166,6 +181,20 @@ class Taxed(BaseModel):
     cents: Annotated[int, pydantic.AfterValidator(lambda cents: cents * 119 // 100)]
 
 
+class Sepa(BaseModel):
+    kind: Literal["sepa"] = "sepa"
+    days: int = Field(None, serialization_alias="Days")
+
+
+class Cash(BaseModel):
+    kind: Literal["cash"] = "cash"
+
+
+class Invoice(BaseModel):
+    method: Annotated[Cash | Sepa, Field(discriminator="kind")]
+    currency: str = "EUR"
+
+
 class Login(BaseModel):
     password: pydantic.SecretStr
 
@@ -204,6 +233,7 @@ def arrived(value, hint, **options):
         (PricePage([Decimal("0.10")]), PricePage),
         (Page([Line(1)]), Page[Line]),
         (Total(1), Total),
+        (Folder(Folder.Owner(date.min), Folder(Folder.Owner(date.max))), Folder),
         (changed(Total(1), cents=5, text="1"), Total),
         ([Bank("bank", "1"), Card("card", "1")], list[Card | Bank]),
         ({True: 1}, dict[bool, int]),
@@ -221,6 +251,8 @@ def arrived(value, hint, **options):
         ((), tuple[()]),
         (Job(quantity=5, dry_run=True, Currency="EUR", place={"region": "us"}, data=b"\xff", at=BERLIN), Job),
         (site(), Site),
+        (Invoice(method=Cash()), Invoice),
+        (Invoice(method=Sepa()), Invoice),
         (Tags(names="a,b"), Tags),
         (Prices([Decimal("1.50")]), Prices),
     ],
@@ -234,6 +266,7 @@ def test_a_value_arrives_unchanged(value, hint):
     [
         ((1, 2), Sequence[int], [1, 2]),
         (2, float, 2.0),
+        (Listing(items=[Cash()]), Listing[Cash], Listing[Cash](items=[Cash()])),
         ([2], list[float] | str, [2.0]),
         (UUID(int=1), str, str(UUID(int=1))),
         ({"count": 1}, Line, Line(1)),
@@ -259,6 +292,7 @@ def test_a_value_becomes_the_annotated_type_if_nothing_is_lost(value, hint, expe
         (changed(Line(1), discount=5), Line, "value: its attribute discount would be lost"),
         (changed(site(), _visits=5), Site, "value: its attribute _visits would be lost"),
         ({"line": Line(1)}, dict, "value.line: the receiver needs an annotation that names the class Line"),
+        (Cash(), dict, "value: the receiver needs an annotation that names the class Cash"),
         (Status.PAID, Any, "value: the receiver needs an annotation that names the class Status"),
         ({"count": 1, "nte": ""}, Line, "value: Line has no field nte"),
         (Decimal("0.1"), float, "value: expected `float`, got a Decimal"),
@@ -295,6 +329,20 @@ def test_a_result_without_an_annotation_has_plain_data_in_place_of_records():
     ]
     with pytest.raises(ConversionError, match="Status"):  # Its value would not be equal to it.
         dump(Status.PAID, Any, is_result=True)
+
+
+def test_a_result_without_an_annotation_has_a_model_as_it_serializes_itself():
+    assert arrived(Sepa(days=3), Any, is_result=True) == {"kind": "sepa", "Days": 3}
+    expected = {"url": "https://example.com/a", "address": "10.0.0.1", "paid": Decimal("1.0")}
+    assert fingerprint(arrived(site(), Any, is_result=True)) == fingerprint(expected)
+    with pytest.raises(ConversionError, match="password: a secret"):
+        dump(Login(password="hunter2"), dict, is_result=True)
+
+
+def test_the_defaults_of_a_model_are_stored_for_keys_and_for_other_versions_of_its_class():
+    data = dump(Invoice(method=Cash()), Invoice)
+    assert (data["currency"], data["method"]["kind"]) == ("EUR", "cash")
+    assert to_data(Invoice(method=Cash())) == {"method": {"kind": "cash"}, "currency": "EUR"}
 
 
 def test_a_value_has_no_tag_if_its_annotation_can_restore_it():
@@ -351,7 +399,7 @@ def test_data_from_outside_is_converted(data, hint, expected):
             Job,
             "input.quantity: input should be a valid integer, unable to parse string as an integer",
         ),
-        ({"other": 1}, Job, "input.other: extra inputs are not permitted"),
+        ({"other": 1}, Job, "input[...]: extra inputs are not permitted ('other')"),
         ("hunter2", Status, "input: expected one of 'paid', 1.5"),
         ("Infinity", Decimal, 'input: expected a decimal number, such as "12.50"'),
     ],
@@ -367,4 +415,5 @@ def test_an_annotation_shows_what_cannot_be_stored():
     assert problems["tree"] == problem_of(Site) == problem_of(Login, is_sent=False) == ""
     assert problems["share"].startswith("share: Fraction is not defined when the code runs")
     assert problems["callback"].startswith("callback: a value of type Callable cannot be stored")
+    assert "its constructor needs factor" in problem_of(Scaled)
     assert problems["login"].startswith("login.password: a secret would be stored")

@@ -74,12 +74,9 @@ def _reason(sent: Any, arrived: Any, allows_conversion: bool) -> str:
         return _CHANGED
     if kind is not other:
         is_rounded = isinstance(sent, int) and other is float and sent != arrived
-        is_other_record = fields_of(sent) is not None and fields_of(arrived) is not None
-        if allows_conversion and not is_rounded and not is_other_record:
-            return ""
-        return (
-            f"its type would change from {kind.__name__} to {other.__name__}; add its class to the annotation"
-        )
+        are_records = fields_of(sent) is not None and fields_of(arrived) is not None
+        is_lossy = is_rounded or (are_records and not is_generic_origin(kind, other))
+        return "" if allows_conversion and not is_lossy else type_change(kind, other)
     if isinstance(sent, _COLLECTIONS):
         lost = [
             name
@@ -91,6 +88,18 @@ def _reason(sent: Any, arrived: Any, allows_conversion: bool) -> str:
         name = _lost_attribute(sent, arrived)
         return name and f"its attribute {name} would be lost or changed; make it a field"
     return "" if _details(sent) == _details(arrived) or sent != sent else _CHANGED
+
+
+def type_change(sent: type, arrived: type) -> str:
+    """Return the reason for refusing a value that would arrive as another type."""
+    return (
+        f"its type would change from {sent.__name__} to {arrived.__name__}; add its class to the annotation"
+    )
+
+
+def is_generic_origin(kind: type, other: type) -> bool:
+    """Return whether `other` is the generic Pydantic model `kind` with type arguments."""
+    return getattr(other, "__pydantic_generic_metadata__", {}).get("origin") is kind
 
 
 def _parts(sent: Any, arrived: Any) -> Iterator[tuple[Any, Any, str, Any]]:
@@ -107,7 +116,9 @@ def _parts(sent: Any, arrived: Any) -> Iterator[tuple[Any, Any, str, Any]]:
         for (key, each), in_order in zip(sent.items(), arrived, strict=True):
             yield key, (found := equal.get(key, in_order)), "", ""
             yield each, arrived[found], ".{}", key
-    else:
+    elif not (
+        is_model(type(sent)) and isinstance(arrived, Mapping)
+    ):  # That has the model's own keys and forms.
         first, second = (
             each if isinstance(each, Mapping) else fields_of(each) or {} for each in (sent, arrived)
         )

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -17,7 +16,13 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from thaiyyal.contract.conversion.comparison import difference, fields_of, is_same
+from thaiyyal.contract.conversion.comparison import (
+    difference,
+    fields_of,
+    is_generic_origin,
+    is_same,
+    type_change,
+)
 from thaiyyal.contract.conversion.loading import TAGGED, input_names, load_shape
 from thaiyyal.contract.conversion.shapes import (
     ARRAYS,
@@ -100,7 +105,7 @@ class _Dumper:
             return data  # such as NumPy's float64, or a defaultdict
         if self._is_result and is_equal:
             return data
-        raise ConversionError(path, f"the receiver needs an annotation that names the class {kind.__name__}")
+        raise _needs_annotation(value, path)
 
     def _untagged(self, value: Any, shape: Shape, path: str) -> Any:
         if type(value) in _COMMON_SCALARS:
@@ -108,7 +113,9 @@ class _Dumper:
         if isinstance(value, Enum):
             return to_data(value.value, path)
         if is_model(type(value)):
-            return self._model(value, path)
+            if self._has_tags and not shape.is_model:
+                return self._model_as_dict(value, shape, path)
+            return self._model(_as_annotated(value, shape, path) if shape.is_model else value, path)
         if (fields := fields_of(value)) is not None or isinstance(value, Mapping):
             return self._object(value if fields is None else fields, shape, path)
         if not isinstance(value, list | tuple | set | frozenset | deque):
@@ -177,39 +184,74 @@ class _Dumper:
         )
         return _first_restored([data, tagged], restored, union, path)
 
+    def _model_as_dict(self, value: Any, shape: Shape, path: str) -> Any:
+        """Dump a Pydantic model for a receiver whose annotation is not a model."""
+        if shape.is_record:
+            keys = input_names(type(value))
+            fields = {keys.get(name, name): each for name, each in (fields_of(value) or {}).items()}
+            return self._object(fields, shape, path)
+        if not self._is_result:
+            raise _needs_annotation(value, path)
+        to_data(value, path)  # It refuses the secrets that Pydantic would mask.
+        options = {"by_alias": True, "warnings": False}
+        return self._exact_parts(value.model_dump(**options), value.model_dump(mode="json", **options))
+
+    def _exact_parts(self, python: Any, plain: Any) -> Any:
+        """Dump the output of a model. A part that only Pydantic knows, such as a URL, is taken from `plain`."""
+        try:
+            return self._dump(python, _ANY, "")
+        except ConversionError:
+            if type(python) is dict and type(plain) is dict and len(python) == len(plain):
+                return dict(zip(plain, map(self._exact_parts, python.values(), plain.values()), strict=True))
+            return (
+                list(map(self._exact_parts, python, plain)) if type(python) is type(plain) is list else plain
+            )
+
     def _model(self, value: Any, path: str) -> Any:
-        """Dump a Pydantic model in its input form. A field is left out if it is not set and has a fixed default."""
+        """Dump all fields of a Pydantic model in its input form."""
         model = type(value)
-        shape, keys, declared = shape_of(model), input_names(model), model.model_fields
-        unset = [name for name in declared if name not in value.model_fields_set]
-        names = [
-            name
-            for name in declared
-            if name not in unset or not is_same(getattr(value, name), declared[name].default)
-        ]
+        shape, keys = shape_of(model), input_names(model)
         data = self._object(value.model_extra or {}, _ANY, path)
-        for name in names:
+        for name, key in keys.items():
             try:
-                data[keys[name]] = self._dump(getattr(value, name), shape.fields[name], f"{path}.{name}")
+                data[key] = self._dump(getattr(value, name, None), shape.fields[name], f"{path}.{name}")
             except ConversionError as failed:
                 if NOT_IN_HISTORY in str(failed) or name not in (serialized := _serialized(value)):
                     raise
-                data[keys[name]] = serialized[name]  # a type that only Pydantic knows, such as a URL
-        plain = data.get("root", _serialized(value).get("root")) if model.__pydantic_root_model__ else data
+                data[key] = serialized[name]  # a type that only Pydantic knows, such as a URL
         if not self._has_tags:
-            return plain
-        tagged = {**data, TAG: shape.name} | (
-            {UNSET: generated} if (generated := [each for each in names if each in unset]) else {}
-        )
-        try:
-            return _first_restored([plain, tagged], value, shape, path)
-        except ConversionError as failed:
-            with contextlib.suppress(
-                ConversionError
-            ):  # A validator may need the form that a serializer writes.
-                own = {keys[name]: each for name, each in _serialized(value).items() if name in names}
-                return _first_restored([data | own], value, shape, path)
-            raise failed from None
+            return data["root"] if model.__pydantic_root_model__ else data
+        return _first_restored(_model_forms(value, data), value, shape, path)
+
+
+def _as_annotated(value: Any, shape: Shape, path: str) -> Any:
+    """Return a model as an instance of exactly the annotated class. `Page(…)` may stand for `Page[Line](…)`."""
+    if is_generic_origin(type(value), shape.kind):
+        return shape.kind.model_construct(value.model_fields_set, **(fields_of(value) or {}))
+    if type(value) is not shape.kind:
+        raise ConversionError(path, type_change(type(value), shape.kind))
+    return value
+
+
+def _model_forms(value: Any, data: dict[str, Any]) -> Iterator[Any]:
+    """Yield the forms from which a model may be restored, simplest first."""
+    model, keys = type(value), input_names(type(value))
+    unset = [name for name in keys if name not in value.model_fields_set]
+    tag = {TAG: model.__name__} | ({UNSET: unset} if unset else {})
+    if not unset:
+        yield data["root"] if model.__pydantic_root_model__ else data
+    yield data | tag
+    # A validator may reject a default, which it has not seen before, or need the form that a serializer writes.
+    defaults = {keys[name] for name in unset if model.model_fields[name].default_factory is None}
+    yield {key: each for key, each in data.items() if key not in defaults} | tag
+    own = data | {keys[name]: each for name, each in _serialized(value).items() if name in keys}
+    yield {key: each for key, each in own.items() if key not in defaults}
+
+
+def _needs_annotation(value: Any, path: str) -> ConversionError:
+    return ConversionError(
+        path, f"the receiver needs an annotation that names the class {type(value).__name__}"
+    )
 
 
 def _serialized(value: Any) -> dict[str, Any]:
@@ -221,8 +263,9 @@ def _serialized(value: Any) -> dict[str, Any]:
     return {"root": found} if value.__pydantic_root_model__ else found if type(found) is dict else {}
 
 
-def _first_restored(forms: list[Any], value: Any, shape: Shape, path: str) -> Any:
-    """Return the first form that is restored as the value, or raise the error of the last."""
+def _first_restored(forms: Iterable[Any], value: Any, shape: Shape, path: str) -> Any:
+    """Return the first form that is restored as the value, or raise the error of the first one with a tag."""
+    errors = []
     for data in forms:
         try:
             error = difference(value, load_shape(data, shape, path), path)
@@ -230,8 +273,8 @@ def _first_restored(forms: list[Any], value: Any, shape: Shape, path: str) -> An
             error = failed
         if error is None:
             return data
-    assert error is not None
-    raise error
+        errors += [error] if type(data) is dict and TAG in data else []
+    raise errors[0]
 
 
 def _tagged(name: str, data: Any) -> Any:
@@ -266,6 +309,8 @@ def _scalar(value: Any, shape: Shape, path: str) -> Any:
         return str(value)
     elif isinstance(value, timedelta):
         return msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds))
+    elif isinstance(value, datetime) and shape.kind is date:
+        reason = "expected a date, got a datetime; pass its .date()"
     elif isinstance(value, datetime) and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
         return f"{value.isoformat()}[{value.tzinfo.key}]"
     elif isinstance(value, datetime | time) and value.tzinfo and value.tzinfo.utcoffset(None) is None:

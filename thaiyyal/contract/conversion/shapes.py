@@ -22,7 +22,7 @@ from thaiyyal.contract.type_hints import AnnotationReader
 TAG: Final = "$python"
 """The key that names the type of a stored value, where the receiver's annotation cannot tell."""
 UNSET: Final = "$unset"
-"""The key that lists the fields of a Pydantic model whose values came from a `default_factory`."""
+"""The key that lists the fields of a Pydantic model that were not set explicitly."""
 NOT_IN_HISTORY: Final = (
     "a secret would be stored in the history; read it with ctx.secret() in the step instead"
 )
@@ -119,7 +119,11 @@ class Shape:
         """The fields of a dataclass, a `TypedDict` or a named tuple that have no default."""
         if not self.is_typed_dict:
             parameters = inspect.signature(self.kind).parameters.values()
-            return frozenset(each.name for each in parameters if each.default is each.empty)
+            return frozenset(
+                each.name
+                for each in parameters
+                if each.default is each.empty and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+            )
         # For quoted annotations, `__required_keys__` reflects only `total`.
         return frozenset(
             name
@@ -139,11 +143,15 @@ _shapes: Final[dict[Any, Shape]] = {}
 
 def shape_of(hint: Any, owner: Any = None) -> Shape:
     """Return the shape of an annotation. Quoted names are looked up in the module of `owner`."""
-    owner = owner if isinstance(hint, str | typing.ForwardRef) or get_args(hint) else None
+    owner = owner if _needs_owner(hint) else None
     try:
         return _shapes.get((hint, owner)) or _shapes.setdefault((hint, owner), _resolve(hint, owner))
     except TypeError:  # `Annotated` can hold objects that have no hash.
         return _resolve(hint, owner)
+
+
+def _needs_owner(hint: Any) -> bool:
+    return isinstance(hint, str | typing.ForwardRef) or hint is typing.Self or bool(get_args(hint))
 
 
 def _resolve(hint: Any, owner: Any) -> Shape:
@@ -154,6 +162,8 @@ def _resolve(hint: Any, owner: Any) -> Shape:
         if origin in _WRAPPERS:
             hint, metadata = arguments[0], (*metadata, origin, *arguments[1:])
             owner = next((each.owner for each in arguments[1:] if isinstance(each, _Scope)), owner)
+        elif hint is typing.Self and isinstance(owner, type):
+            hint = owner
         elif isinstance(hint, typing.NewType):
             hint = hint.__supertype__
         elif isinstance(hint, typing.TypeVar):
@@ -177,7 +187,10 @@ def _evaluated(hint: Any, owner: Any) -> Any:
     if not isinstance(hint, str | typing.ForwardRef):
         return NoneType if hint is None else hint
     own = {each.__name__: each for each in getattr(owner, "__type_params__", ())}
-    own |= {owner.__name__: owner} if isinstance(owner, type) else {}
+    if isinstance(owner, type):
+        own |= {name: each for name, each in vars(owner).items() if isinstance(each, type)} | {
+            owner.__name__: owner
+        }
     try:
         reader = AnnotationReader({**annotation_namespace(owner), **own})
         return reader.evaluated(hint, lambda name: type(name, (_Undefined,), {}))
@@ -214,7 +227,7 @@ def _scoped(hint: Any, owner: Any, default: Any) -> Any:
     if typing.ClassVar in (hint, get_origin(hint)):
         return hint
     hint = hint.type if isinstance(hint, dataclasses.InitVar) else hint
-    hint = typing.Annotated[hint, _Scope(owner)] if get_args(hint) else hint
+    hint = typing.Annotated[hint, _Scope(owner)] if _needs_owner(hint) else hint
     return Union[hint, None] if default is None and hint is not Any else hint  # noqa: UP007 - `|` needs a class
 
 
@@ -246,6 +259,12 @@ def problem_of(hint: Any, name: str = "", *, is_sent: bool = True) -> str:
             reason = NOT_IN_HISTORY
         elif isinstance(shape.kind, type) and issubclass(shape.kind, _Undefined):
             reason = f"{shape.name} is not defined when the code runs; import it outside `if TYPE_CHECKING`"
+        elif (
+            is_sent
+            and shape.is_dataclass
+            and (lost := shape.required - {each.name for each in dataclasses.fields(shape.kind)})
+        ):
+            reason = f"{shape.name} cannot be restored, because its constructor needs {min(lost)}, which is not a field"
         elif not shape.is_known and not is_in_model:  # Pydantic knows further types.
             reason = f"a value of type {shape.name} cannot be stored; use a dataclass or plain data"
         if reason:
