@@ -188,3 +188,15 @@ def test_the_unread_signals_of_a_graph_are_reported_from_feature_level_21(is_upg
     d.signal("go")
     d.run()
     assert [each.detail for each in leftovers(d)] == [{"name": "go", "count": 1}] * is_upgraded
+
+
+@pytest.mark.parametrize("sent", [1, 3])
+@pytest.mark.parametrize("end", ["return", "raise ValueError"])
+def test_the_signal_that_ends_the_function_is_not_reported_as_unread(drive, end, sent):
+    d = drive(main_with(f"\nawait ctx.signal('go')\n{end}"))
+    d.begin()
+    for _ in range(sent):
+        d.signal("go")
+    d.run()
+    assert d.root.status == ("completed" if end == "return" else "failed")
+    assert [each.detail["count"] for each in leftovers(d)] == ([2] if sent == 3 else [])

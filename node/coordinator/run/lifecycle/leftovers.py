@@ -29,7 +29,9 @@ def record_unread_signals(t: Transition, x: Execution) -> None:
     if t.state.level < LEVEL_0_24 or (x.saga is not None and x.saga.restarted_as):
         return
     counts = Counter({name: len(queue) for name, queue in (x.signals or {}).items()})
-    counts.update(name for name, _ in (x.calls.signals.values() if x.calls is not None else ()))
+    # A function that returns has given back the signals that it has not looked at, so it has read the others.
+    if x.calls is not None and x.status != "completed":
+        counts.update(name for name, _ in x.calls.signals.values())
     x.journal += [
         operation_entry(t.now, SIGNALS_UNREAD, name=name, count=counts[name])
         for name in sorted(counts)[:_SIGNAL_NAMES_MAX]
