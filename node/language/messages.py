@@ -436,5 +436,6 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     is_test_run: bool = False  # A test run never restarts, and its handlers create no dead letters.
     code_step: int | None = None  # The built-in `code` step, which runs a workflow function.
     # The `scope` of keyed steps, by step (v2/key_scopes.py). A step that is missing shares its keys with the tenant.
-    key_scopes: dict[int, str] = {}  # Since feature level 21, like the next field.
+    key_scopes: dict[int, str] = {}  # Since feature level 21, like the next fields.
     key_owner: str = ""  # The name that owns the keys of executions without a workflow ID.
+    function_version: int = 1  # The `version` of the `code` step.

@@ -3,9 +3,11 @@
 import pytest
 
 from node.coordinator.run import commands as c
+from node.coordinator.run.calls import abandoned_calls
+from node.coordinator.run.sagas.compensations import make_due
 from node.coordinator.state.executions.execution import Gate
+from node.coordinator.state.executions.saga import Compensation, Saga
 from node.coordinator.state.executions.scopes import is_compensated
-from node.feature_levels import LEVEL_0_23
 from tests.support.rigs.saga_rig import ROOT, value
 
 UNDO = """
@@ -130,12 +132,53 @@ def test_a_loser_that_was_refused_is_not_compensated(drive):
     assert (d.result(), undone(d)) == ("done", [])
 
 
-def test_an_older_cluster_does_not_compensate_a_loser(drive):
+def test_a_function_of_version_1_is_left_to_undo_its_loser(drive):
     d = drive(race())
+    del d.definitions["main"]["nodes"][0]["data"]["version"]
     d.begin()
-    d.state.level = LEVEL_0_23
     lose(d)
-    assert undone(d) == []
+    d.signal("go")
+    assert (d.result(), undone(d)) == ("done", [])
+
+
+def test_a_function_of_version_1_completes_after_it_has_handled_a_write_in_doubt(drive):
+    d = drive(race().replace("except TimeoutError", "except CallFailed"))
+    del d.definitions["main"]["nodes"][0]["data"]["version"]
+    d.begin()
+    d.fail("write", "outcome_unknown")
+    d.signal("go")
+    assert (d.result(), undone(d)) == ("done", [])
+
+
+def test_the_compensations_of_a_cancelled_gather_become_due_together(drive, monkeypatch):
+    sizes = []
+    monkeypatch.setattr(
+        abandoned_calls, "make_due", lambda saga, keys: (sizes.append(len(keys)), make_due(saga, keys))
+    )
+    d = drive(f"""{UNDO}
+    @workflow
+    async def main(ctx):
+        writes = [ctx.with_policy(undo=undo).call(write, n) for n in range(3)]
+        try:
+            await asyncio.wait_for(asyncio.gather(*writes, ctx.signal("never")), 5)
+        except TimeoutError:
+            pass
+    """)
+    d.begin()
+    d.run()
+    d.wait(5)
+    d.result()
+    assert ([what for what, _ in undone(d)], max(sizes)) == ([2, 1, 0], 3)
+
+
+def test_due_compensations_stay_in_order_and_a_later_one_causes_no_sort():
+    saga = Saga(pending={str(n): Compensation("write", (n,), n) for n in range(5)})
+    due = saga.due
+    make_due(saga, ["2", "1"])
+    make_due(saga, ["3"])
+    assert saga.due is due
+    make_due(saga, ["4", "0"])
+    assert list(saga.due) == list("01234")
 
 
 @pytest.mark.parametrize("ending", ["return", "ctx.restart(again=False)"])

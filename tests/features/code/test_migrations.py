@@ -1,5 +1,6 @@
 """Moves the executions of a workflow function to edited code, on the state machine and with real replays."""
 
+import copy
 import random
 import textwrap
 from collections import Counter
@@ -320,3 +321,50 @@ def test_random_functions_end_without_repeating_a_write_if_they_move_at_random_t
         assert set(Counter(driver.written).values()) <= {1}, seed
         driver.turns.discard_idle(0)
     assert moved > 300
+
+
+OWN_REFUND = """
+paired = ctx.with_policy(undo=write)
+try:
+    await asyncio.wait_for({}, 5)
+except TimeoutError:
+    await ctx.call(read, "own refund")
+await ctx.signal("go")
+try:
+    await asyncio.wait_for(paired.call(write, "later"), 5)
+except TimeoutError:
+    pass
+"""
+
+
+@pytest.mark.parametrize(
+    "lost", ['paired.call(write, "lost")', 'asyncio.gather(paired.call(write, "lost"), ctx.signal("never"))']
+)
+def test_only_the_writes_that_lose_after_a_migration_to_version_2_are_compensated(load, lost):
+    load(source(OWN_REFUND.format(lost)))
+    driver = _Driver()
+    current = copy.deepcopy(driver.definitions["main"])
+    del driver.definitions["main"]["nodes"][0]["data"]["version"]
+    driver.begin()
+    write = driver.dispatch("write")
+    is_running = "gather" not in lost
+    if not is_running:
+        driver.report(write)
+    driver.run()
+    driver.wait(5)
+    driver.run()
+    driver.begin_migration(current)
+    if is_running:  # The migration waits for the write.
+        driver.apply(driver.replayed())
+        assert times_migrated(driver.root) == 0
+        driver.report(write)
+    driver.apply(driver.replayed())
+    assert driver.end_migration().moved == 1
+    driver.signal("go")
+    driver.run(until=["write"])
+    write = driver.dispatch("write")
+    driver.wait(5)
+    driver.run()
+    driver.report(write)
+    driver.result()
+    assert driver.written == ["lost", "later", "later"]

@@ -1,25 +1,28 @@
-"""Compensates the calls whose results a function never receives, like the losers of a race. From feature level 21.
+"""Compensates the calls whose results a function never receives, like the losers of a race.
 
 A call is *abandoned* if the function has cancelled it, or if it has failed. Its write may take effect all the same.
+This needs version 2 of the `code` step, because a function of version 1 may undo such a write itself.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from node.coordinator.run.calls.rewind import retry_point, rewound
 from node.coordinator.run.sagas.compensations import make_due
 from node.coordinator.run.sagas.inheritance import compensated_steps
-from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
-from node.feature_levels import LEVEL_0_24
 
 
-def compensate_abandoned(t: Transition, x: Execution, history: CallHistory, number: int) -> None:
-    """Make the compensation of an abandoned call due, if it has one. The call's step must have stopped."""
-    if x.saga is not None and t.state.level >= LEVEL_0_24:
-        make_due(x.saga, [place_key(history.calls[number].step, (number,))])
+def compensate_abandoned(
+    x: Execution, program: Program, history: CallHistory, numbers: Iterable[int]
+) -> None:
+    """Make the compensations of abandoned calls due, if they have any. Their steps must have stopped."""
+    if x.saga is not None and program.plan.function_version > 1:
+        make_due(x.saga, [place_key(history.calls[number].step, (number,)) for number in numbers])
 
 
 def may_be_failing(history: CallHistory) -> bool:

@@ -42,7 +42,7 @@ def call_ended(
     history.running -= 1
     attempt, call = x.attempts.get(program.function_segment), history.calls[number]
     if call.cancelled_after != NEVER or (error is not None and x.failed is None):
-        compensate_abandoned(t, x, history, number)
+        compensate_abandoned(x, program, history, (number,))
     if error is None:
         add_event(t, x, history, EventKind.RESULT, number, result)
     elif call.cancelled_after != NEVER:

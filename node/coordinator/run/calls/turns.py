@@ -147,20 +147,21 @@ def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spaw
 
 def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHistory, turn: Turn) -> None:
     """Stop the cancelled calls. A signal that one of them has already taken goes to the next call that waits for it."""
-    signals, scopes = [], []
-    for number, after in turn.cancelled:
+    signals, scopes, ended = [], [], []
+    for number, after in sorted(turn.cancelled) if t.state.level >= LEVEL_0_24 else turn.cancelled:
         history.calls[number].cancelled_after = after
         if (signal := history.signals.pop(number, None)) is not None:
             t.count_bytes(x, -len(signal[1]))
             signals.append(signal)
         scope = x.scopes.get((program.call_body, (number,))) if x.scopes else None
         if scope is None:  # Its result may have arrived, but the function has not received it.
-            compensate_abandoned(t, x, history, number)
+            ended.append(number)
         elif scope.failed is None:
             signals += take_unread_signals(scope.attempts.values())
             scopes.append(scope)
     for scope in scopes:
         fail_scope(t, x, program, scope, STOPPED)
+    compensate_abandoned(x, program, history, ended)
     unread = {*turn.held_signals, *(event.call for event in history.events[turn.received :])}
     for number in history.signals.keys() - unread:
         t.count_bytes(x, -len(history.signals.pop(number)[1]))

@@ -121,7 +121,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
         if self.options is not None and self.options.is_test:
             context = uncombined_inputs(definition.program, context)
         elif (self.options is not None or definition.program.is_keyed) and not self.refused:
-            key, options = self._business_key(definition.program), self._options()
+            key, options = self._business_key(definition.program, t.state.level), self._options()
             found = None
             if (earlier := response_if_joined(state, self)) is not None:
                 return earlier
@@ -215,10 +215,12 @@ class Start(Command, frozen=True, tag=1, gc=False):
             trigger_rows_of(state, starter).accepted(t, x, starter)
         return StartAccepted(x.id, x)
 
-    def _business_key(self, program: Program) -> BusinessKey:
+    def _business_key(self, program: Program, level: int) -> BusinessKey:
         key = self.options.business_key if self.options is not None else ""
         if not key and program.plan.key is not None:
-            keys = self.keys or compute_keys_or_shared(program.keys, self.context, self.tenant, self.id)
+            keys = self.keys or compute_keys_or_shared(
+                program.keys, self.context, self.tenant, self.id, level=level
+            )
             key = program.business_key_in(keys)
         return self.tenant, workflow_name(self.workflow_id, self.plan), key
 

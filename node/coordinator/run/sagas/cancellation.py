@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from node.coordinator.run.approvals.decisions import waiting_for
 from node.coordinator.run.encoded_values import RECEIVED
 from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.loops import end_loop
@@ -24,6 +25,7 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Saga
+from node.feature_levels import LEVEL_0_24
 from node.language.messages import StepError
 
 STOPPED: Final = StepError("cancelled", "the step is no longer needed", None, retryable=False)
@@ -94,5 +96,11 @@ def take_unread_signals(attempts: Iterable[Attempt]) -> list[tuple[str, bytes]]:
 
 def return_signals(t: Transition, x: Execution, program: Program, signals: list[tuple[str, bytes]]) -> None:
     """Offer the signals of stopped steps to other steps, ahead of the signals that arrived later."""
-    for name, payload in reversed(signals):
+    unclaimed = []
+    for name, payload in signals:
+        if t.state.level >= LEVEL_0_24 and any(waiting_for(x, name)):  # The oldest goes to the first step.
+            deliver_signal(t, x, program, name, payload, is_oldest=True)
+        else:
+            unclaimed.append((name, payload))
+    for name, payload in reversed(unclaimed):
         deliver_signal(t, x, program, name, payload, is_oldest=True)

@@ -115,8 +115,10 @@ def make_due(saga: Saga, keys: Collection[str]) -> None:
     moved = [(key, saga.pending.pop(key)) for key in keys if key in saga.pending]
     for _, entry in moved:
         entry.is_due = True
-    if moved:
-        saga.due = dict(sorted([*saga.due.items(), *moved], key=lambda each: each[1].number))
+    latest = next(reversed(saga.due.values()), None)
+    saga.due.update(sorted(moved, key=lambda each: each[1].number))
+    if latest is not None and any(entry.number < latest.number for _, entry in moved):
+        saga.due = dict(sorted(saga.due.items(), key=lambda each: each[1].number))
 
 
 def count_saga_bytes(t: Transition, x: Execution, size: int) -> None:
