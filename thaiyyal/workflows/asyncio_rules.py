@@ -130,8 +130,24 @@ def as_completed(fs: Iterable[Awaitable[Any]], *, timeout: float | None = None) 
     return lazily() if rules == OLDEST else _ORIGINAL["as_completed"](futures, timeout=timeout)
 
 
+class _TaskType(type):
+    def __call__(cls, *args: Any, **options: Any) -> Any:
+        if cls is not Task:
+            return super().__call__(*args, **options)
+        if _rules() != CURRENT:
+            return _ORIGINAL["Task"](*args, **options)
+        return (options.pop("loop", None) or _running_loop()).create_task(*args, **options)
+
+    def __instancecheck__(cls, instance: Any) -> bool:
+        return isinstance(instance, _ORIGINAL["Task"]) if cls is Task else super().__instancecheck__(instance)
+
+
+class Task(asyncio.Task[Any], metaclass=_TaskType):
+    """Creates a task through the loop, which otherwise could not supervise it."""
+
+
 FUNCTIONS: Final[dict[str, Any]] = {
-    each.__name__: each for each in (sleep, timeout, wait_for, gather, as_completed)
+    each.__name__: each for each in (sleep, timeout, wait_for, gather, as_completed, Task)
 }
 """The replacements of the functions of `asyncio`, by name."""
 _BY_ORIGINAL: Final = {id(_ORIGINAL[name]): each for name, each in FUNCTIONS.items()}

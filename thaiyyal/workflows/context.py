@@ -150,7 +150,7 @@ class WorkflowContext:
     def sleep(self, duration: float | timedelta, /) -> _Call[None]:
         """Wait for a number of seconds, or a `timedelta`. `asyncio.sleep` and `asyncio.timeout` are durable too."""
         seconds = sleep_seconds(duration, self._run.version)
-        return self._run.sleep(seconds, self._run.activity.location_of(sys._getframe(1)))
+        return self._run.timers.sleep(seconds, self._run.activity.location_of(sys._getframe(1)))
 
     @overload
     def signal(self, name: str) -> _Call[Any]: ...

@@ -15,6 +15,7 @@ from thaiyyal.workflows.errors import NondeterminismError
 
 if TYPE_CHECKING:
     from thaiyyal.workflows.call_sites import CallSite
+    from thaiyyal.workflows.durable_timers import DurableTimers
     from thaiyyal.workflows.task_activity import TaskActivity
     from thaiyyal.workflows.task_supervisor import TaskSupervisor
 
@@ -22,9 +23,8 @@ if TYPE_CHECKING:
 class LoopOwner(Protocol):
     """Makes the timers of a loop durable, and receives its errors."""
 
-    def start_timer(self, timer: asyncio.TimerHandle) -> None: ...
-
-    def cancel_timer(self, timer: asyncio.TimerHandle) -> None: ...
+    @property
+    def timers(self) -> DurableTimers: ...
 
     @property
     def activity(self) -> TaskActivity: ...
@@ -47,6 +47,17 @@ class _ReportingFuture(asyncio.Future[Any]):
 class GatheringFuture(asyncio.tasks._GatheringFuture, _ReportingFuture):  # type: ignore[name-defined,misc]
     """Replaces the future that `asyncio.gather` returns, which the loop does not create."""
 
+    def set_result(self, result: Any, /) -> None:
+        super().set_result(result)
+        for child in self._children:
+            child.done()  # The function now has the result of the task.
+
+    def set_exception(self, exception: Any, /) -> None:
+        super().set_exception(exception)
+        for child in self._children:
+            if isinstance(child, WorkflowTask):
+                child._owner.activity.gather_failed(child)
+
 
 class _OrderedFuture(_ReportingFuture):
     """A future that is hashed by its creation order, so that the sets which `asyncio.wait` returns replay."""
@@ -66,6 +77,11 @@ class WorkflowTask(asyncio.Task[Any]):
     is_discarded = False  # That line stores it nowhere.
     is_listener = False  # It calls `ctx.signal` in a loop.
     is_seen = False  # Code has looked at it after it had ended.
+    holds_signal = False  # See held_signals.py.
+    is_unwanted = False  # It was cancelled after it had ended, or its `gather` has raised.
+    has_returned_signal = (
+        False  # It has ended, but appears as cancelled, because another call has got its signal.
+    )
     closes_generator = False
     drop_result: Callable[[], None] | None = None  # See gathered_calls.py.
     signal = ""  # the step of the signal that it is handling
@@ -80,12 +96,13 @@ class WorkflowTask(asyncio.Task[Any]):
     def __hash__(self) -> int:
         return self._order
 
-    def has_waiter(self) -> bool:
-        """Return whether anything but the loop will be notified when the task ends."""
-        return len(self._callbacks) > 1
+    def waiters(self) -> list[Any]:
+        """Return the callbacks that will be notified when the task ends, apart from that of the loop."""
+        return [callback for callback, _ in self._callbacks[1:]]
 
     def cancel(self, msg: Any = None) -> bool:
         if super().done():
+            self.is_unwanted = True
             if (drop := self.drop_result) is not None:
                 self.drop_result = None
                 drop()
@@ -97,8 +114,25 @@ class WorkflowTask(asyncio.Task[Any]):
         self.is_seen = super().done()
         return self.is_seen
 
+    def _look(self) -> None:
+        """Record a look at the outcome. A `gather` or a `TaskGroup` looks long before the function does."""
+        if self.holds_signal and sys._getframe(2).f_globals.get("__package__") != "asyncio":
+            self.done()
+
+    def cancelled(self) -> bool:
+        self._look()
+        return self.has_returned_signal or super().cancelled()
+
+    def exception(self) -> BaseException | None:
+        self._look()
+        if self.has_returned_signal:
+            raise asyncio.CancelledError
+        return super().exception()
+
     def result(self) -> Any:
-        self.done()
+        self._look()
+        if self.has_returned_signal:
+            raise asyncio.CancelledError
         return super().result()
 
     def add_done_callback(self, callback: Any, /, **options: Any) -> None:
@@ -106,7 +140,8 @@ class WorkflowTask(asyncio.Task[Any]):
         super().add_done_callback(callback, **options)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        self.done()
+        if self.done() and self.has_returned_signal:
+            raise asyncio.CancelledError
         return super().__await__()
 
 
@@ -174,11 +209,11 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         if when <= self.now:
             self.ready.append(timer)
         else:
-            self.owner.start_timer(timer)
+            self.owner.timers.start(timer)
         return timer
 
     def _timer_handle_cancelled(self, timer: asyncio.TimerHandle) -> None:
-        self.owner.cancel_timer(timer)
+        self.owner.timers.cancel(timer)
 
     def time(self) -> float:
         return self.now

@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-import heapq
 import random
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextvars import Context
 from dataclasses import dataclass
@@ -24,7 +22,7 @@ from thaiyyal.workflows.arrivals import set_aside_bad_starts
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
-from thaiyyal.workflows.durations import loop_seconds, timer_s_max
+from thaiyyal.workflows.durable_timers import DurableTimers
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
@@ -91,9 +89,6 @@ class FunctionRun:
         self.new_calls: list[list[Any]] = []
         self.new_cancellations: list[list[int]] = []
         self._cancelled: set[int] = set()  # during a replay
-        self._timers: dict[int, int] = {}  # call numbers, by the identity of the timer
-        self._deadlines: list[tuple[float, int, asyncio.TimerHandle]] = []  # a heap
-        self._timer_location = self._endless_timer = ""
         self.outcome = ""
         self.result: Any = None
         self.failure: StepFailed | None = None
@@ -106,6 +101,13 @@ class FunctionRun:
         self._log: Log | None = None
         self.activity: Final = TaskActivity(
             self.sites, self.loop, request.get("retried", ()), returns_signals=self.version > 1
+        )
+        self.timers: Final = DurableTimers(
+            self.loop,
+            self._start_timer,
+            self.cancel,
+            self.activity.location_of,
+            checks_durations=self.version > 1,
         )
         self.supervisor: Final = TaskSupervisor(
             self.sites, lambda text: self.report_log("stderr", text, {}), ends_function=self.version > 1
@@ -161,7 +163,7 @@ class FunctionRun:
     def _collect_tasks(self) -> None:
         """Destroy the tasks that ignore their cancellation. Their code runs once more, so it needs the guards."""
         self.main = None
-        for references in (self.loop.tasks, self.loop.ready, self.open, self._deadlines):
+        for references in (self.loop.tasks, self.loop.ready, self.open, self.timers):
             references.clear()
         gc.collect()
 
@@ -181,7 +183,9 @@ class FunctionRun:
             )
             if restart := self.supervisor.restart:
                 text += f"; after ctx.restart() at {restart.call[2]}, signals go to the next execution"
-            self._abandon(self._waiting_location(), text + self._endless_timer, "deadlock")
+            if self.timers.endless_at:
+                text += f"; the duration of the timer at {self.timers.endless_at} must be below 95 years"
+            self._abandon(self._waiting_location(), text, "deadlock")
         if self.outcome and not self._has_cancelled_calls:
             self._has_cancelled_calls = True
             for number in list(self.open):
@@ -210,7 +214,11 @@ class FunctionRun:
             else:
                 call.waiter.set_exception(CallFailed(value["error"], call.location, self.received - 1))
         elif kind == RESULT:
-            self._fire_timers(number, call.waiter)
+            for earlier in self.timers.take_earlier(call.waiter):
+                self.loop.ready.append(earlier)
+                with contextlib.suppress(_Abandoned):
+                    self.loop.run_until_idle()
+            self.loop.ready.append(call.waiter)
         else:
             self._abandon(
                 call.location, f"the timer failed: {value['error']['message']}", value["error"]["code"]
@@ -262,13 +270,32 @@ class FunctionRun:
         is_signal = site.type == SIGNAL_TYPE
         if is_signal and self.supervisor.restart:  # The next execution gets the signal.
             return await self.activity.wait_for_call(future, site, location, -1)
+        name = arguments["name"] if is_signal else ""
+        if is_signal:
+            self._return_unwanted_signals(name)
         number = self.issue(site, arguments, location)
         self.open[number] = _OpenCall(site.id, location, future, is_signal)
         try:
-            return await self.activity.wait_for_call(future, site, location, number)
+            return await self.activity.wait_for_call(future, site, location, number, name)
         except asyncio.CancelledError:
             self.cancel(number)
             raise
+
+    def _return_unwanted_signals(self, name: str) -> None:
+        """Give back the held signals that the next call should receive. A replay does what its history shows."""
+        for number, task in self.activity.held_signals.unwanted(name):
+            is_new = self.calls >= len(self._recorded)
+            task.has_returned_signal = is_new or self._recorded[number][3]
+            if is_new:
+                self.new_cancellations.append([number, self.received])
+
+    def _start_timer(self, timer: asyncio.TimerHandle, seconds: float, location: str) -> int | None:
+        if self._is_abandoned:
+            self._refuse()
+            return None
+        number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
+        self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
+        return number
 
     def cancel(self, number: int) -> None:
         """Cancel a call, unless it has ended."""
@@ -284,47 +311,6 @@ class FunctionRun:
     def _waiting_location(self) -> str:
         frames = [] if self.main is None else list(self.activity.frames_of(self.main))
         return self.activity.location_of(frames[-1] if frames else None)
-
-    # ---- timers
-
-    async def sleep(self, seconds: float, location: str) -> None:
-        """Sleep like `asyncio.sleep`, for a caller that is no longer on the stack."""
-        self._timer_location = location if seconds > 0 else ""
-        await asyncio.sleep(seconds)
-
-    def start_timer(self, timer: asyncio.TimerHandle) -> None:
-        """Make a timer of the event loop durable, as a call."""
-        location, self._timer_location = (
-            self._timer_location or self.activity.location_of(sys._getframe()),
-            "",
-        )
-        seconds = timer.when() - self.loop.now
-        if self._is_abandoned:
-            self._refuse()
-        elif (loop_seconds(seconds) if self.version > 1 else seconds) < timer_s_max:
-            number = self.issue(self.sites.timer, {"duration": round(seconds, 6)}, location)
-            self.open[number] = _OpenCall(self.sites.timer.id, location, timer)
-            self._timers[id(timer)] = number
-            heapq.heappush(self._deadlines, (timer.when(), number, timer))
-        else:
-            self._endless_timer = f"; the duration of the timer at {location} must be below 95 years"
-
-    def cancel_timer(self, timer: asyncio.TimerHandle) -> None:
-        """Cancel the call of a timer that has not fired."""
-        if (number := self._timers.pop(id(timer), None)) is not None:
-            self.cancel(number)
-
-    def _fire_timers(self, number: int, timer: asyncio.TimerHandle) -> None:
-        """Fire a timer, after any earlier ones whose events are late, as they can be after an outage."""
-        del self._timers[id(timer)]
-        while self._deadlines and self._deadlines[0][:2] <= (timer.when(), number):
-            earlier = heapq.heappop(self._deadlines)[2]
-            if id(earlier) in self._timers:
-                self.cancel_timer(earlier)
-                self.loop.ready.append(earlier)
-                with contextlib.suppress(_Abandoned):
-                    self.loop.run_until_idle()
-        self.loop.ready.append(timer)
 
     # ---- the function and its end
 
@@ -359,7 +345,7 @@ class FunctionRun:
         error = self.supervisor.final_error(error)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
         self.new_cut_offs = self.activity.cut_offs() if self.received > self._recorded_events else []
-        for number in reversed(self.activity.held_signals()) if error is None or restart else ():
+        for number in reversed(self.activity.held_signals.calls()) if error is None or restart else ():
             if number >= len(self._recorded) or not self._recorded[number][3]:
                 self.new_cancellations.insert(0, [number, self.received])  # Its signal is the oldest.
         if restart is not None and not self._is_cancelled and not self._is_abandoned:

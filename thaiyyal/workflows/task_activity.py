@@ -12,6 +12,7 @@ from weakref import WeakKeyDictionary
 from thaiyyal.workflows.call_sites import CallSite, CallSites
 from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested
+from thaiyyal.workflows.held_signals import HeldSignals
 from thaiyyal.workflows.task_lines import task_lines
 
 SIGNAL_TYPE: Final = "wait_signal"
@@ -39,7 +40,7 @@ class TaskActivity:
         self.is_ending = False
         """Whether the function has ended, or is unwinding for a restart or for the exception of a task."""
         self._readers: WeakKeyDictionary[Any, WorkflowTask] = WeakKeyDictionary()  # by `ctx.signal` coroutine
-        self._held: dict[int, WorkflowTask] = {}  # by call
+        self.held_signals: Final = HeldSignals()
         self._cancelled: dict[WorkflowTask, _CutOff] = {}
 
     def task_created(self, task: WorkflowTask, frame: FrameType | None) -> None:
@@ -62,13 +63,15 @@ class TaskActivity:
             frame = None if frame is outermost else frame.f_back
 
     async def wait_for_call(
-        self, future: asyncio.Future[Any], site: CallSite, location: str, number: int
+        self, future: asyncio.Future[Any], site: CallSite, location: str, number: int, signal_name: str = ""
     ) -> Any:
         """Return the result of a call, and meanwhile record that the current task waits for it."""
         task = asyncio.current_task(self._loop)
         if not isinstance(task, WorkflowTask):
             return await future
         task.call = site, location
+        if task.holds_signal:
+            self.held_signals.remove(task)
         if number in self._retried:
             self._retrying.append(task)
         try:
@@ -77,11 +80,18 @@ class TaskActivity:
             task.call = None
         if site.type == SIGNAL_TYPE:
             reader = self._readers.get(task.get_coro(), task)
-            if reader is task or task.has_waiter():
+            if reader is task or task.waiters():
                 reader.signal = site.id
-            elif self._returns_signals:
-                self._held[number] = task
+            if reader is not task and self._returns_signals:
+                self.held_signals.add(task, number, signal_name, reader)
         return result
+
+    def gather_failed(self, task: WorkflowTask) -> None:
+        """Give up a task of a `gather` that has raised. If nothing else can reach it, it must take no signal."""
+        if self._returns_signals and task.get_coro() in self._readers:
+            task.is_unwanted = task.holds_signal
+            if not task._log_destroy_pending and not task.cancelling():  # type: ignore[attr-defined]
+                task.cancel()
 
     async def finish_retried_tasks(self, error: BaseException | None) -> None:
         """Let the tasks whose call is retried run until they end, or wait for something other than a step or child.
@@ -94,14 +104,6 @@ class TaskActivity:
             ):
                 await asyncio.wait([task._fut_waiter])  # type: ignore[attr-defined]
 
-    def held_signals(self) -> list[int]:
-        """Return the calls whose signal is the result of a task that no code has looked at."""
-        if self._held:
-            self._held = {
-                number: task for number, task in self._held.items() if not (task.is_seen or task._exception)
-            }
-        return sorted(self._held)
-
     def next_event(self) -> None:
         """Forget the tasks that the function has cancelled, since it goes on without them."""
         if not self.is_ending:
@@ -111,6 +113,8 @@ class TaskActivity:
         """Record what a task is doing when it is cancelled."""
         is_main = task is next(iter(self._loop.tasks), None)
         signal = task.signal if task.is_listener or not is_main else ""
+        if signal and self.held_signals.is_held_for(task):
+            signal = ""
         if not (signal or self.is_ending) or (task.cancelling() and task in self._cancelled):
             return
         self._cancelled.pop(task, None)

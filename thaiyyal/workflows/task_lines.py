@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.sources import last_name
 
-_TASK_STARTERS: Final = ("create_task", "ensure_future")
+_TASK_STARTERS: Final = ("create_task", "ensure_future", "Task")
 
 
 class TaskLines(NamedTuple):

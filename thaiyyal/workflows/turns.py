@@ -111,7 +111,7 @@ class TurnHandler:
             "first_call": run.calls - len(run.new_calls),
             "calls": run.new_calls,
             "cancelled": run.new_cancellations,
-            "held_signals": run.activity.held_signals(),
+            "held_signals": run.activity.held_signals.calls(),
             "cut_offs": run.new_cut_offs,
         }
         run.new_calls, run.new_cancellations = [], []

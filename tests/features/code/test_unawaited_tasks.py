@@ -244,3 +244,12 @@ async def opened():
 @pytest.mark.parametrize("call", ["set_task_factory(print)", "create_task(None, eager_start=True)"])
 def test_eager_tasks_are_refused(begin, call):
     assert begin(f"asyncio.get_running_loop().{call}").root.error.code == "forbidden_call"
+
+
+def test_a_task_that_is_built_directly_is_supervised(begin):
+    d = begin(f"""
+        asyncio.Task(broken(ctx), name="direct")
+        assert isinstance(asyncio.current_task(), asyncio.Task)
+        await ctx.sleep({MONTH})
+    """)
+    assert error_of(d) == IN_BROKEN
