@@ -51,7 +51,7 @@ from node.language.runtime.executor import LocalRunResult, run_local_async, run_
 from node.language.steps.base import Services, Settings, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.values import from_json
-from node.worker.data_protection.task_access import TaskAccess
+from node.worker.data_protection.task_access import TaskAccess, failed_by_redaction
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.http_steps.proxies import Proxies
 from node.worker.python_steps.user_steps import StepTypesInvalid, current_attempt, load_step_types
@@ -215,7 +215,9 @@ async def _run_v2(
             result = await run_segment(plan, task, services)
         else:  # A plain function may block.
             result = await asyncio.to_thread(run_segment_now, plan, task, services)
-        return access.redaction.protect_result(result, None)
+        return access.redaction.protect_result(
+            result, None, fail=partial(failed_by_redaction, result, plan, task)
+        )
 
     engine = InProcessEngine(schema(), compiled, run_task, SystemClock())
     with waiting_for(lambda: _open_steps(engine.state)):

@@ -19,6 +19,7 @@ from node.caller import DEFAULT_TENANT
 from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, StepPolicy, Task
+from node.language.plan import Plan
 from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
 from node.language.steps import uris
 from node.values.credentials import NO_CREDENTIALS, Credentials, may_have_credentials
@@ -280,6 +281,19 @@ def _values_of(task: Task) -> tuple[bytes | None, ...]:
 
 
 # ---- Redaction ---------------------------------------------------------------------------------------------
+
+
+def failed_by_redaction(result: SegmentResult, plan: Plan, task: Task, reason: str) -> SegmentResult | None:
+    """Return the failure of a task whose data redaction may corrupt, or None for a write whose result no step reads."""
+    segment = plan.segments[task.segment]
+    is_write = segment.effect == "write"
+    is_read = segment.scope or any(step in each.needs for each in plan.segments for step in segment.steps)
+    if is_write and not is_read:
+        return None
+    step = plan.steps[segment.steps[-1]].id
+    text = f"{'the write has taken effect, but ' * is_write}{reason}"
+    error = StepError("result_invalid", text, step, retryable=False, in_doubt=is_write)
+    return SegmentResult({}, (), None, {}, error, usage=result.usage)
 
 
 def _redacted(result: SegmentResult, redactor: Redactor, ambiguous: list[str] | None) -> SegmentResult:

@@ -31,7 +31,7 @@ from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
 from node.values.runner_payloads import PayloadExchange
 from node.values.signed_links import LinkClaims, LinkSigner
-from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, failed_by_redaction
 from node.worker.messages import SegmentKind, SegmentResult, Task
 from node.worker.python_steps.user_steps import from_result
 from node.worker.runtime.secret_hints import secret_hints
@@ -195,24 +195,11 @@ class SegmentExecutor:
                 segment = loaded.plan.segments[task.segment]
                 last = loaded.plan.steps[segment.steps[-1]]
                 restart = last.index if is_built_in(last.step, RESTART, loaded.plan.level) else None
-                fail = partial(_failed_by_redaction, result, loaded.plan, task)
+                fail = partial(failed_by_redaction, result, loaded.plan, task)
                 result = access.protect_result(result, segment.policy, restart, fail)
             return result if self._payloads is None else self._payloads.offload(result, access.tenant)
         except Exception as error:
             raise ResultLost(error) from error
-
-
-def _failed_by_redaction(result: SegmentResult, plan: Plan, task: Task, reason: str) -> SegmentResult | None:
-    """Return the failure of a task whose data redaction may corrupt, or None for a write whose result no step reads."""
-    segment = plan.segments[task.segment]
-    is_write = segment.effect == "write"
-    is_read = segment.scope or any(step in each.needs for each in plan.segments for step in segment.steps)
-    if is_write and not is_read:
-        return None
-    step = plan.steps[segment.steps[-1]].id
-    text = f"{'the write has taken effect, but ' * is_write}{reason}"
-    error = StepError("result_invalid", text, step, retryable=False, in_doubt=is_write)
-    return SegmentResult({}, (), None, {}, error, usage=result.usage)
 
 
 def _with_item_keys(
