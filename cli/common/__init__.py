@@ -7,5 +7,6 @@ approval_options.py   `--wait` and `--urgent`, for calls that need approval
 read_options.py       `--why` and `--strong`
 node_labels.py        `--on`, which restricts a workflow to labelled nodes
 files.py              reads JSON, YAML and text files
+ignore_files.py       reads .gitignore and .thaiyyalignore
 exits.py              exit statuses, and the `Stop` exception
 """

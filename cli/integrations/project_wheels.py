@@ -203,7 +203,8 @@ class ProjectCollector(WheelCollector):
                 *(["--script", str(locked)] if locked.suffix == ".py" else ["--no-emit-project"]),
             )
         except WheelResolutionError as error:  # This is no reason to skip one platform.
-            raise WheelsUnavailable(error.message) from None
+            advice = "\nWiden requires-python and run `uv lock`, or run this command and the nodes with that Python."
+            raise WheelsUnavailable(error.message, advice * ("Python requirement" in error.message)) from None
         return tomllib.loads(output.read_text("utf-8"))
 
 

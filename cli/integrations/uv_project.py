@@ -19,6 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 from packaging.utils import canonicalize_name
 
+from cli.integrations.other_tools import as_uv_settings
 from node.disk import sha256_of
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 from node.features.integrations.sources.errors import SourceUnusable
@@ -31,23 +32,9 @@ HOST_NAMES: Final = (PROVIDED_BY_HOST, "thaiyyal")
 """The requirements that every node meets, and that are never looked up."""
 VERSION_RULES: Final = ("constraint-dependencies", "override-dependencies", "exclude-dependencies")
 _UNUSED: Final = (
-    *(
-        "workspace",
-        "package",
-        "managed",
-        "build-backend",
-        "conflicts",
-        "environments",
-        "required-environments",
-    ),
-    *(
-        "dev-dependencies",
-        "default-groups",
-        "dependency-groups",
-        "cache-keys",
-        "required-version",
-        "no-cache",
-    ),
+    *("workspace", "package", "managed", "build-backend", "conflicts", "environments", "required-version"),
+    *("dev-dependencies", "default-groups", "dependency-groups", "cache-keys", "no-cache"),
+    "required-environments",
 )
 _PATH_KEYS: Final = ("path", "url", "find-links", "index-url", "extra-index-url", "cache-dir")
 _BUILD_FOLDERS: Final = ("build", "dist", "target")
@@ -98,16 +85,16 @@ def read_project(
     files = [*(each.file for each in layers), folder / "uv.toml", *filter(None, [lock])]
     content: list[object] = [table for _, each in layers if (table := without(each, _UNUSED))]
     if lock is not None and lock.is_file():
-        content.append(hashlib.sha256(lock.read_bytes().replace(b"\r\n", b"\n")).hexdigest())
+        content.append(_hash_of(lock))
     else:
         lock = None
     built = set()
-    for name, path in _other_sources(settings, _required_names(owner) if owner and is_project else None):
+    for name, path in _other_sources(settings, owner if is_project else None):
         built.add(name)
         if path is not None:
             files += (found := _library_files(path))
             content += [
-                (name, str(each.relative_to(path)), sha256_of(each)) for each in found if each.is_file()
+                (name, str(each.relative_to(path)), _hash_of(each)) for each in found if each.is_file()
             ]
     text = without_credentials(json.dumps(content, sort_keys=True, default=str))
     digest = hashlib.sha256(text.encode()).hexdigest() if content else ""
@@ -146,6 +133,11 @@ def without(table: Mapping[str, Any], keys: Sequence[str]) -> Table:
     return {key: value for key, value in table.items() if key not in keys}
 
 
+def with_variables(text: str) -> str:
+    """Replace each `${NAME}` with the value of that environment variable, if it is set."""
+    return re.sub(r"\$\{(\w+)\}", lambda name: os.environ.get(name[1], name[0]), text)
+
+
 def local_path(url: str) -> Path | None:
     """Return the path of a `file:` URL."""
     return Path(unquote(urlsplit(url).path)) if url.startswith("file:") else None
@@ -176,7 +168,9 @@ def _pyproject(folder: Path) -> Table:
 
 
 def _tool_settings(folder: Path) -> Table:
-    return table_at(_pyproject(folder), "tool", "uv")
+    tool = table_at(_pyproject(folder), "tool")
+    own = table_at(tool, "uv")
+    return own if "index" in own else as_uv_settings(table_at(tool, "poetry"), table_at(tool, "pdm")) | own
 
 
 def _members(root: Path) -> dict[str, Path]:
@@ -251,34 +245,53 @@ def _with_absolute_paths(value: Any, base: Path, key: str = "") -> Any:
         return value | {each: _with_absolute_paths(value[each], base, each) for each in keys}
     if isinstance(value, list):
         return [_with_absolute_paths(each, base, key) for each in value]
-    is_path = key in _PATH_KEYS and isinstance(value, str) and ":" not in value
-    return os.path.abspath(base / value) if is_path else value
+    if key not in _PATH_KEYS or not isinstance(value, str):
+        return value
+    value = with_variables(value)
+    return value if ":" in value else os.path.abspath(base / value)
 
 
-def _required_names(pyproject: Path) -> set[str]:
-    """Return the names of a project's dependencies, including the optional ones."""
-    project = table_at(read_toml(pyproject), "project") if pyproject.is_file() else {}
-    groups = [project.get("dependencies", ()), *table_at(project, "optional-dependencies").values()]
-    return {
-        canonicalize_name(re.split(r"[^\w.-]", str(each).strip())[0]) for group in groups for each in group
-    }
+def _hash_of(file: Path) -> str:
+    """Hash a file. The line endings of source files do not count, because Git can change them."""
+    if file.suffix not in (".py", ".toml", ".lock", ".md"):
+        return sha256_of(file)
+    return hashlib.sha256(file.read_bytes().replace(b"\r\n", b"\n")).hexdigest()
 
 
-def _other_sources(settings: Table, required: set[str] | None) -> Iterator[tuple[str, Path | None]]:
+def _declared_names(folder: Path) -> tuple[set[str], set[str]]:
+    """Return the names of a project's dependencies, including the optional ones, and of its development tools."""
+
+    def names(*groups: Any) -> set[str]:
+        lines = (str(each).strip() for group in groups if isinstance(group, list) for each in group)
+        return {canonicalize_name(re.split(r"[^\w.-]", each)[0]) for each in lines}
+
+    table = _pyproject(folder)
+    project, groups = table_at(table, "project"), table_at(table, "dependency-groups").values()
+    return (
+        names(project.get("dependencies"), *table_at(project, "optional-dependencies").values()),
+        names(table_at(table, "tool", "uv").get("dev-dependencies"), *groups),
+    )
+
+
+def _other_sources(settings: Table, pyproject: Path | None) -> Iterator[tuple[str, Path | None]]:
     """Yield each library that is not from an index, with its path if it is local. Follows local libraries.
 
-    Their named indexes are added to `settings`, so that uv finds their credentials. Of a workspace's many members,
-    only those that are `required` count.
+    Their named indexes are added to `settings`, so that uv finds their credentials. A workspace's many members, and
+    development tools, count only if `pyproject` or a local library requires them.
     """
-    waiting, seen = [(settings.get("sources", {}), required)], set()
-    for sources, names in waiting:  # The list grows during the loop.
+    given = settings.get("sources", {})
+    waiting, seen = [(given, pyproject.absolute().parent if pyproject else None)], set()
+    tools: set[str] = set()
+    for sources, folder in waiting:  # The list grows during the loop.
+        required, own_tools = _declared_names(folder) if folder else (set(sources), tools)
+        tools |= own_tools
         for name, source in ((name, each) for name, listed in sorted(sources.items()) for each in listed):
             path = (
                 Path(source["path"])
                 if "path" in source and "git" not in source
                 else local_path(source.get("url", ""))
             )
-            is_unused = path is not None and names is not None and name not in names and _is_member(path)
+            is_unused = name not in required and (name in tools or (path is not None and _is_member(path)))
             if "index" in source or (name, path) in seen or is_unused:
                 continue
             seen.add((name, path))
@@ -288,7 +301,8 @@ def _other_sources(settings: Table, required: set[str] | None) -> Iterator[tuple
                 _add_indexes(
                     settings, [each | {"explicit": True, "default": False} for each in own.get("index", ())]
                 )
-                waiting.append((own.get("sources", {}), _required_names(path / "pyproject.toml")))
+                inherited = {each: given[each] for each in _declared_names(path)[0] & given.keys()}
+                waiting.append((inherited | own.get("sources", {}), path))
 
 
 def _is_member(path: Path) -> bool:
@@ -296,8 +310,17 @@ def _is_member(path: Path) -> bool:
 
 
 def _library_files(path: Path) -> list[Path]:
-    """Return a local library's files and folders, except hidden ones, environments and the results of builds."""
-    found = [] if path.is_dir() else [path]
+    """Return a local library's files and folders, except hidden ones, environments and the results of builds.
+
+    A file that Git ignores counts only if it is code or in a Python package, because it may have been generated.
+    """
+    if not path.is_dir():
+        return [path]
+    from cli.common.ignore_files import git_rules
+
+    found: list[Path] = []
+    packages: set[str] = set()
+    rules, prefix = git_rules(path)
     for folder, folders, files in os.walk(path):
         folders[:] = sorted(
             each
@@ -306,7 +329,13 @@ def _library_files(path: Path) -> list[Path]:
             and not (each in _BUILD_FOLDERS and folder == str(path))
             and not os.path.exists(f"{folder}/{each}/pyvenv.cfg")
         )
-        found += [Path(folder), *(Path(folder, each) for each in sorted(files) if not each.startswith("."))]
+        if "__init__.py" in files or os.path.dirname(folder) in packages:
+            packages.add(folder)
+        found.append(Path(folder))
+        for file in (Path(folder, each) for each in sorted(files) if not re.fullmatch(r"\..*|.*\.pyc", each)):
+            is_code = folder in packages or file.suffix in (".py", ".so")
+            if is_code or not rules.is_ignored(f"{prefix}{file.relative_to(path)}"):
+                found.append(file)
         if len(found) > _FILES_MAX:
             raise SourceUnusable(
                 f"{path}: this library has more than {_FILES_MAX} files; depend on a wheel of it instead"

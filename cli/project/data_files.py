@@ -21,6 +21,10 @@ from cli.project.python_files import SourceFiles, StepsInvalid, read_file
 data_files_max: Final = 10_000
 """The number of data files in a package."""
 _SEARCHED_MAX: Final = 100_000
+_FROM_CURRENT_FOLDER: Final = (
+    "the code looks for it in the current directory, which differs on a node; "
+    "start its path at Path(__file__).parent"
+)
 _ADVICE: Final = (
     f"list the files that the code does not need in {IGNORE_FILE}, or read them from a storage service"
 )
@@ -50,7 +54,10 @@ class DataFiles:
                 self._add_matches(pattern, paths)
             done |= paths.patterns
             if sources.count_modules() == modules:  # A Python file that was added can use further files.
-                return
+                break
+        for name in sorted(paths.from_current_folder - sources.contents.keys()):
+            if not name.startswith(("/", ".")) and os.path.exists(self._root / name):
+                sources.left_out.setdefault(name, _FROM_CURRENT_FOLDER)
 
     def add(self, name: str) -> str:
         """Add a file, or return why it is left out."""
@@ -93,7 +100,12 @@ class DataFiles:
             found = ("/".join([name, *parts[1:]]) for name in names if "\x00" not in name)
             for each in sorted(map(posixpath.normpath, found)):
                 is_below = not each.startswith(("/", "../", ANY, ANY_FOLDERS))
-                if is_below and os.path.isfile(self._root / each) and not each.endswith(".py"):
+                folder, _, rest = each.partition("/")
+                is_in_folder = rest and not {ANY, ANY_FOLDERS} & set(folder)  # such as f"data/{name}.csv"
+                is_found = (
+                    os.path.isdir(self._root / folder) if is_in_folder else os.path.isfile(self._root / each)
+                )
+                if is_below and is_found and not each.endswith(".py"):
                     self._add_matches(each, DataPaths())
             return
         for name in self._matches("", parts):

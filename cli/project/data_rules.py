@@ -23,6 +23,7 @@ SECRET: Final = "it seems to hold a secret"  # noqa: S105 - a message
 _SECRET_NAME: Final = re.compile(
     r".*\.(env|env\.\w+|key|pem|p8|p12|pfx|ppk|jks|keystore|kdbx|token|tfstate|tfvars)|id_(rsa|dsa|ecdsa|ed25519)"
     r"|kubeconfig|(credentials|secrets?|passwords?|token|api[-_]?keys?)(\.(json|ya?ml|toml|ini|txt))?"
+    r"|(.*[._-])?(credentials|secrets)([._-]\w+)?\.(json|ya?ml|toml|ini|cfg|conf|csv)|_?netrc|pgpass"
     r"|client_secret.*\.json",
     re.IGNORECASE,
 )
@@ -93,30 +94,15 @@ class DataRules:
 
     @cached_property
     def _own(self) -> IgnoreFilter:
-        from dulwich.ignore import IgnoreFilter  # Most code has no data files.
+        from cli.common.ignore_files import read_ignore_file  # Most code has no data files.
 
-        path = self._root / IGNORE_FILE
-        return IgnoreFilter.from_path(path) if path.exists() else IgnoreFilter([])
+        return read_ignore_file(self._root / IGNORE_FILE)
 
     @cached_property
     def _git(self) -> tuple[IgnoreFilterManager, str]:
-        """The ignore rules of the enclosing repository, and the path of `root` in it.
+        from cli.common.ignore_files import git_rules
 
-        A repository that ignores all of `root` does not contain this code, so its rules do not apply.
-        """
-        from dulwich.ignore import IgnoreFilter, IgnoreFilterManager
-
-        for top in (self._root, *self._root.parents):
-            if os.path.exists(top / ".git"):
-                local = top / ".git/info/exclude"
-                rules = IgnoreFilterManager(
-                    str(top), [IgnoreFilter.from_path(local)] if local.is_file() else [], False
-                )
-                prefix = "".join(f"{part}/" for part in self._root.relative_to(top).parts)
-                if not prefix or not rules.may_prune_directory(prefix):
-                    return rules, prefix
-                break
-        return IgnoreFilterManager(str(self._root), [], False), ""
+        return git_rules(self._root)
 
 
 def _is_master_key(content: bytes) -> bool:

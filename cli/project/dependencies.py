@@ -21,6 +21,7 @@ from cli.integrations.uv_project import (
     read_project,
     read_toml,
     table_at,
+    with_variables,
 )
 from cli.project.python_files import SourceFiles, StepsInvalid, read_file
 from node.features.integrations.packages.wheel_selection import parse_requirement
@@ -29,8 +30,9 @@ from node.features.integrations.sources.uv_command import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
 
 _INLINE_BLOCK: Final = re.compile(r"^# /// script[ \t]*\n((?:#.*\n)*?)# ///[ \t]*$", re.MULTILINE)
+_DEPENDENCY_FILE: Final = re.compile(r"(^|/)((pyproject|uv)\.toml|requirements[\w.-]*\.(txt|in)|pip\.conf)$")
 _OPTION: Final = re.compile(r"(--[\w-]+|-\w)[ =]*(.*)")
-_COMMENT_OR_HASH: Final = re.compile(r"(^|\s)(#.*|--hash[= ]\S+|\\$)")
+_COMMENT_OR_HASH: Final = re.compile(r"(^|\s)(#.*|--hash[= ]\S+)")
 _LONG_OPTIONS: Final = {
     "-r": "--requirement",
     "-c": "--constraint",
@@ -82,13 +84,16 @@ def read_dependencies(sources: SourceFiles, folders: Sequence[Path]) -> Dependen
 
 
 def without_index_credentials(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return the files without the credentials that URLs have in inline script metadata."""
+    """Return the files without the credentials that URLs have in inline script metadata and in dependency files."""
     cleaned = dict(files)
-    for name in (each for each in files if each.endswith(".py")):
-        text = _INLINE_BLOCK.sub(
-            lambda block: without_credentials(block[0]), files[name].decode(errors="surrogateescape")
-        )
-        cleaned[name] = text.encode(errors="surrogateescape")
+    for name, content in files.items():
+        if name.endswith(".py") or _DEPENDENCY_FILE.search(name):
+            text = content.decode(errors="surrogateescape")
+            if name.endswith(".py"):
+                text = _INLINE_BLOCK.sub(lambda block: without_credentials(block[0]), text)
+            else:
+                text = without_credentials(text)
+            cleaned[name] = text.encode(errors="surrogateescape")
     return cleaned
 
 
@@ -178,13 +183,10 @@ def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tupl
     """Yield the location and text of each requirement in a requirements.txt, and add its options to `settings`."""
     table: Table = {}
     settings.append(Declaration(path, table))
-    for number, line in enumerate(_read_text(path).splitlines(), 1):
-        text = re.sub(
-            r"\$\{(\w+)\}",
-            lambda name: os.environ.get(name[1], name[0]),
-            _COMMENT_OR_HASH.sub("", line).strip(),
-        )
-        option, value = found.groups() if (found := _OPTION.fullmatch(text)) else ("", text)
+    for number, line in _logical_lines(_read_text(path)):
+        text = _COMMENT_OR_HASH.sub("", line).strip()
+        option, written = found.groups() if (found := _OPTION.fullmatch(text)) else ("", text)
+        value = with_variables(written)  # An index retains its variables, which differ between developers.
         match _LONG_OPTIONS.get(option, option):
             case "--requirement" | "--constraint" if any(
                 (path.parent / value).resolve() == each.file.resolve() for each in settings
@@ -196,13 +198,15 @@ def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tupl
                 lines = [each for _, each in _requirement_lines(path.parent / value, settings)]
                 table.setdefault("constraint-dependencies", []).extend(lines)
             case "--index-url":
-                table.setdefault("index", []).append({"url": value, "default": True})
+                table.setdefault("index", []).append({"url": written, "default": True})
             case "--extra-index-url":
-                table.setdefault("index", []).append({"url": value})
+                table.setdefault("index", []).append({"url": written})
             case "--find-links":
-                table.setdefault("find-links", []).append(value)
+                table.setdefault("find-links", []).append(written)
             case "--no-index":
                 table["no-index"] = True
+            case "--prefer-binary" | "--only-binary":
+                pass  # Libraries from an index are always wheels.
             case "" | "--editable":
                 yield from [(f"{path}:{number}", _named(value, settings[0].file.parent))] if value else ()
             case _:
@@ -211,9 +215,17 @@ def _requirement_lines(path: Path, settings: list[Declaration]) -> Iterator[tupl
                 )
 
 
+def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield each line with its number. A backslash continues a line, except in a comment."""
+    number = 1
+    for line in re.findall(r"(?:[^#\n]*\\\n)*.*\n", f"{text}\n"):
+        yield number, line.replace("\\\n", "")
+        number += line.count("\n")
+
+
 def _search_pypi_last(indexes: Sequence[Table]) -> None:
     """Make PyPI the default index if it is listed. uv would search an extra index before a private `--index-url`."""
-    if public := [each for each in indexes if each["url"].startswith("https://pypi.org/")]:
+    if public := [each for each in indexes if with_variables(each["url"]).startswith("https://pypi.org/")]:
         for each in indexes:
             each["default"] = each is public[0]
 

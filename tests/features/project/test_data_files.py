@@ -78,6 +78,17 @@ def touch(*names: str) -> None:
         ),
         ('import pkgutil\npkgutil.get_data(__name__, "plans.json")', PLANS),
         ('from jinja2 import PackageLoader\nPackageLoader("shared")', TEMPLATES),
+        ('open(os.path.join(HERE, os.pardir, "data", "rates.csv"))', ["data/rates.csv"]),
+        ('open(os.path.splitext(__file__)[0] + ".json")', PLANS),
+        ('open(__file__.replace(".py", ".json"))', PLANS),
+        ('open(os.path.split(__file__)[0] + os.sep + "plans.json")', PLANS),
+        ('import pkg_resources\npkg_resources.resource_filename(__name__, "plans.json")', PLANS),
+        (
+            'class A:\n    @property\n    def at(self):\n        return HERE / "templates"\nload(A().at)',
+            TEMPLATES,
+        ),
+        ('def default():\n    return HERE / "plans.json"\nfield(default_factory=default)', PLANS),
+        ('app.template_folder = HERE / "templates"', TEMPLATES),
         ("import sys\nsys.path.insert(0, str(HERE))", []),
         ('(HERE / "plans.json").write_text("")', []),
         ('if __name__ == "__main__":\n    open(HERE / "plans.json")', []),
@@ -91,6 +102,51 @@ def test_a_package_has_exactly_the_data_files_that_its_code_reads(code: str, exp
     write({"workflows/price.py": FLOW + "import shared.plans"})
     assert project().data_files == expected
     assert script("import shared.plans").data_files == expected
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        'def at(*parts):\n    return os.path.join(HERE, *parts)\nopen(at("data", "de.csv"))',
+        'def at(name):\n    return HERE / name\nLoader(at("data"))',
+        'def at(name):\n    return HERE / name\nopen(at("data") / "de.csv")',
+        'def load(name):\n    open(HERE / name)\ndef step(country):\n    load(f"data/{country}.csv")',
+        'def load(base):\n    open(base / "data" / "de.csv")\nload(HERE)',
+        'def load(*parts):\n    open(HERE.joinpath(*parts))\nload("data", "de.csv")',
+        'def step(country):\n    open("%s/data/%s.csv" % (HERE, country))',
+        'def step(country):\n    open("{}/data/{}.csv".format(HERE, country))',
+        'import glob\nglob.glob("data/*.csv", root_dir=HERE)',
+    ],
+)
+def test_a_path_below_the_root_is_found_through_helpers_and_formats(code: str) -> None:
+    touch("data/de.csv", "other/de.csv", "notes.txt")
+    assert script(code).data_files == ["data/de.csv"]
+
+
+def test_a_file_that_is_read_from_the_current_directory_is_reported() -> None:
+    touch("data/de.csv", "templates/a.txt", "out.csv", "main.csv", "b.csv")
+    code = (
+        'open("data/de.csv"), FileSystemLoader("templates"), Path("b.csv").read_text(), open("out.csv", "w")'
+    )
+    found = script(f'{code}, open("absent")\nif __name__ == "__main__":\n    open("main.csv")')
+    assert (found.data_files, sorted(found.left_out)) == ([], ["b.csv", "data/de.csv", "templates"])
+
+
+@pytest.mark.parametrize("name", [".gitignore", ".thaiyyalignore"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_an_ignore_file_from_windows_applies(name: str, encoding: str) -> None:
+    touch("data/a.db", "data/b.csv", "data/ok.txt")
+    Path(name).write_text("*.db\r\nb.csv\r\n", encoding)
+    assert script('load(HERE / "data")').data_files == ["data/ok.txt"]
+
+
+def test_credentials_are_not_deployed_in_data_files() -> None:
+    touch("data/aws_credentials.csv", "data/secrets.prod.yaml", "data/netrc", "data/reset_password.txt")
+    write({"pyproject.toml": '[[tool.uv.index]]\nurl = "https://ann:hush@example.com/simple"'})
+    block = '# /// script\n# dependencies = ["a @ https://example.com/a.zip?token=hush"]\n# ///\n'
+    found = script(block + 'load(HERE / "data", HERE / "pyproject.toml")')
+    assert found.data_files == ["data/reset_password.txt", "pyproject.toml"]
+    assert b"hush" not in b"".join(found.files.values())
 
 
 def test_secrets_and_junk_in_a_used_folder_are_left_out(tmp_path: Path) -> None:

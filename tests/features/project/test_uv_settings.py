@@ -29,6 +29,7 @@ CODE = "import acme\n"
 PROJECT = '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.11"\ndependencies = ["acme"]\n'
 PINNED = '[[tool.uv.index]]\nname = "corp"\nurl = "URL"\nexplicit = true\n[tool.uv.sources]\nacme = {index = "corp"}\n'
 FIRST = '[[tool.uv.index]]\nname = "corp"\nurl = "URL"\n'
+POETRY = FIRST.replace("uv.index", "poetry.source")
 LIBRARY = PROJECT.replace('"acme"', "").replace("shop", "acme")
 BACKEND = '[build-system]\nrequires = ["uv_build"]\nbuild-backend = "uv_build"\n'
 
@@ -123,6 +124,12 @@ def content_of(wheel: Path) -> bytes:
         {"pyproject.toml": PROJECT + PINNED, "flows/eu/shop.py": inline()},
         {"pyproject.toml": PROJECT + PINNED, "flows/eu/requirements.txt": "acme"},
         {"flows/eu/shop.py": inline(PINNED)},
+        {"pyproject.toml": PROJECT + FIRST.replace("uv.index", "pdm.source")},
+        {
+            "pyproject.toml": PROJECT
+            + POETRY
+            + 'priority = "explicit"\n[tool.poetry.dependencies]\nacme.source = "corp"'
+        },
         {"flows/eu/requirements.txt": "--extra-index-url LOGIN\nacme"},
         {"flows/pyproject.toml": PROJECT, "pyproject.toml": PINNED + '[tool.uv.workspace]\nmembers = ["*"]'},
     ],
@@ -323,6 +330,68 @@ def test_credentials_in_a_url_are_used_and_never_uploaded(indexes, tmp_path, kin
         uv("lock", "--script", "shop.py")
     content = b"".join(uploaded(tmp_path / "scratch").values())
     assert (b"private 1.0" in content, PASSWORD.encode() in content) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        (POETRY, [("corp", True)]),
+        (POETRY + 'priority = "supplemental"', [("corp", False)]),
+        ('[[tool.poetry.source]]\nname = "PyPI"\n' + POETRY, [("corp", False)]),
+        (FIRST.replace("uv.index", "pdm.source").replace("corp", "pypi"), [("pypi", True)]),
+        (FIRST.replace("corp", "own") + POETRY, [("own", False)]),
+    ],
+)
+def test_the_indexes_of_poetry_and_pdm_apply_unless_uv_has_its_own(indexes, settings, expected) -> None:
+    save(indexes, {"shop.py": CODE, "pyproject.toml": PROJECT + settings})
+    found = code().dependencies.project.settings["index"]
+    assert [(each["name"], each.get("default", False)) for each in found] == expected
+
+
+def test_two_developers_have_the_same_version(indexes, monkeypatch) -> None:
+    sources = '[tool.uv.sources]\nacme.path = "acme"\ntool.path = "tool"\n[dependency-groups]\ndev = ["tool"]'
+    files = {"pyproject.toml": PROJECT + sources, "acme/pyproject.toml": LIBRARY, ".gitignore": "*.out\ncov/"}
+    write({"shop.py": CODE, "acme/acme/__init__.py": "1\n", ".git/HEAD": ""} | files)
+    first = code().digest
+    write(dict.fromkeys(["tool/a.py", "acme/test.out", "acme/cov/a.html", "acme/acme/a.pyc"], "1"))
+    Path("acme/acme/__init__.py").write_bytes(b"1\r\n")
+    assert code().digest == first
+    write({"acme/acme/generated.out": "1"})  # The wheel may contain it, although Git ignores it.
+    assert code().digest != first
+    write({"flows/shop.py": CODE, "flows/requirements.txt": "-i https://example.com/${TOKEN}/simple\nrates"})
+    digests = set()
+    for token in ("ann", "bob"):
+        monkeypatch.setenv("TOKEN", token)
+        digests.add((found := code("flows/shop.py")).digest)
+        assert found.dependencies.project.settings["index"][0]["url"] == f"https://example.com/{token}/simple"
+    assert len(digests) == 1
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.slow
+def test_development_tools_are_not_deployed(indexes, tmp_path, is_locked) -> None:
+    groups = '[dependency-groups]\ndev = ["wrapper", "thaiyyal-node"]\n[tool.uv]\nfind-links = ["wheels"]\n'
+    make_wheel(Path("wheels"), "thaiyyal_node", has_steps=False, requires=["wrapper"])
+    project = PROJECT.replace('"acme"', '"acme", "thaiyyal-node"')
+    save(
+        indexes, {"shop.py": CODE, "pyproject.toml": project + groups + "[tool.poetry]\npackage-mode = false"}
+    )
+    if is_locked:
+        uv("lock")
+    assert sorted(each.split("-")[0] for each in uploaded(tmp_path / "scratch")) == ["acme", "code_shop"]
+
+
+def test_a_requirement_can_continue_on_the_next_line() -> None:
+    lines = [
+        "--prefer-binary",
+        "# C:\\",
+        "acme>=1 \\",
+        '  ; os_name == "posix" \\',
+        "  --hash=sha256:00",
+        "rates",
+    ]
+    write({"shop.py": CODE, "requirements.txt": "\n".join(lines)})
+    assert code().dependencies.requirements == ('acme>=1; os_name == "posix"', "rates")
 
 
 def test_pypi_is_searched_after_the_other_indexes_of_a_requirements_file(indexes) -> None:

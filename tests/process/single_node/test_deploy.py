@@ -187,8 +187,8 @@ def test_versions_share_their_libraries_and_retain_the_library_versions(
     ("files", "place", "advice"),
     [
         ({"a.py": notifier("a", "(")}, "a.py:6: ", "SyntaxError"),
-        ({"a.py": notifier("a", head="import msgspec")}, "a.py:1: ", "requirements.txt"),
-        ({"a.py": notifier("a", "1\n    import msgspec")}, "a.py:7: ", "requirements.txt"),
+        ({"a.py": notifier("a", head="import yaml")}, "a.py:1: ", "requirements.txt"),
+        ({"a.py": notifier("a", "1\n    import yaml")}, "a.py:7: ", "requirements.txt"),
         ({"a.py": notifier("a", head="import rates"), "rates.py": "\n1 / 0"}, "rates.py:2: ", "Zero"),
         ({"a.py": notifier("a").replace("call(notify)", "call('htp')")}, "a.py:10:", "http"),
         ({"a.py": notifier("a").replace('"a"', '"a", policy={"nope": 1}')}, "a.py:9:", "nope"),

@@ -33,6 +33,9 @@ _ACCESS_HINT: Final = (
     "put credentials in UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD, the URL or ~/.netrc, and name a private "
     "CA in SSL_CERT_FILE"
 )
+_SECRET_PARAMETER: Final = re.compile(
+    r"(?i)([?&][\w.-]*(?:token|key|sig|secret|password|credential)\w*=)[^&#;)]*"
+)
 _TRUE: Final = ("1", "true", "yes", "on")
 _UV_TIMEOUT_S: Final = 900.0
 
@@ -188,8 +191,9 @@ class UvCommand:
 
 
 def without_credentials(text: str) -> str:
-    """Remove the user name and password from each URL in a text."""
-    return re.sub(r"""(?<=://)(?:[^\s"/]*|[^\s"/]*:(?!\d+/)[^\s"]*?)@""", "", text)
+    """Remove the user name, the password and the values of parameters such as `token` from each URL in a text."""
+    text = re.sub(r"""(?<=://)(?:[^\s"/]*|[^\s"/]*:(?!\d+/)[^\s"]*?)@""", "", text)
+    return re.sub(r"""://[^\s"'`\\]*""", lambda url: _SECRET_PARAMETER.sub(r"\1", url[0]), text)
 
 
 def toml_text(table: Mapping[str, Any]) -> str:
