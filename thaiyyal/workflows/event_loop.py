@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import random
 import sys
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Container, Coroutine, Generator
@@ -32,11 +33,16 @@ class LoopOwner(Protocol):
     @property
     def supervisor(self) -> TaskSupervisor: ...
 
+    @property
+    def library_random(self) -> random.Random | None: ...
+
     def report_unhandled(self, context: dict[str, Any]) -> None: ...
 
 
 class _ReportingFuture(asyncio.Future[Any]):
     """A future whose exception is reported to the owner of its loop."""
+
+    is_gathered = False
 
     def set_exception(self, exception: Any, /) -> None:
         super().set_exception(exception)
@@ -46,6 +52,12 @@ class _ReportingFuture(asyncio.Future[Any]):
 
 class GatheringFuture(asyncio.tasks._GatheringFuture, _ReportingFuture):  # type: ignore[name-defined,misc]
     """Replaces the future that `asyncio.gather` returns, which the loop does not create."""
+
+    def __init__(self, children: list[asyncio.Future[Any]], *, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(children, loop=loop)
+        for child in children:
+            if isinstance(child, WorkflowTask | _ReportingFuture):
+                child.is_gathered = True
 
     def set_result(self, result: Any, /) -> None:
         super().set_result(result)
@@ -74,7 +86,8 @@ class WorkflowTask(asyncio.Task[Any]):
     """A task that is hashed like `_OrderedFuture`. task_activity.py maintains its attributes."""
 
     location = ""  # the source line that started it
-    is_discarded = False  # That line stores it nowhere.
+    is_discarded = False  # The source shows that no code can await it.
+    is_gathered = False  # A `gather` awaits it.
     is_listener = False  # It calls `ctx.signal` in a loop.
     is_seen = False  # Code has looked at it after it had ended.
     holds_signal = False  # See held_signals.py.

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-import random
 from collections.abc import Callable, Iterable, Mapping
 from contextvars import Context
 from dataclasses import dataclass
+from functools import cached_property
+from random import Random
 from types import FrameType
 from typing import Any, Final, NoReturn
 
@@ -76,7 +77,7 @@ class FunctionRun:
         self.generated: Final = GeneratedValues(request, lambda: self.received)
         self._seed: str = request["seed"]
         self._is_fork = self._seed != self.execution_id  # A fork inherits the seed and the first calls.
-        self._random: random.Random | None = None
+        self._random: Random | None = None
         self._recorded: list[list[Any]] = request["calls"]
         self._recorded_events: int = request["received"]
         self._has_recorded_end: bool = request["has_ended"]
@@ -227,10 +228,15 @@ class FunctionRun:
     # ---- calls
 
     @property
-    def random(self) -> random.Random:
+    def random(self) -> Random:
         """The function's random number generator."""
-        self._random = self._random or random.Random(self._seed)  # noqa: S311 - it must replay
+        self._random = self._random or Random(self._seed)  # noqa: S311 - it must replay
         return self._random
+
+    @cached_property
+    def library_random(self) -> Random | None:
+        """The generator that replaces the shared one of `random` for libraries. It leaves `ctx.random()` unchanged."""
+        return Random(f"{self._seed} libraries") if self.version > 1 else None  # noqa: S311
 
     def _refuse(self) -> None:
         """Unwind an abandoned function that makes a call. If it catches that again and again, let the call hang."""

@@ -2,7 +2,7 @@
 
 There is no sandbox. Direct calls are found in the source at deployment. While a function runs, the same calls fail if
 its own code makes them, under any name (hidden_calls.py). Libraries may still read the clock, as `logging` does, but
-may not use the network.
+may not use the network. The functions of `random` give them values that replay.
 """
 
 from __future__ import annotations
@@ -97,12 +97,26 @@ def is_logging(frame: FrameType | None) -> bool:
     return False
 
 
-def _guarded(original: Callable[..., Any], message: str) -> Callable[..., Any]:
+def _is_replayed(frame: FrameType | None) -> bool:
+    """Return whether a replay runs this frame too. Imports and logging differ between processes."""
+    while frame is not None and frame.f_code is not WorkflowLoop.run_until_idle.__code__:
+        if frame.f_code.co_name == "<module>" or frame.f_globals.get("__name__") == "logging":
+            return False
+        frame = frame.f_back
+    return True
+
+
+def _guarded(module: Any, name: str, replacement: str) -> Callable[..., Any]:
+    original, message = getattr(module, name), _message(module, name, replacement)
+
     def guarded(*args: Any, **kwargs: Any) -> Any:
         loop = _running_loop()
-        is_own = type(loop) is WorkflowLoop and sys._getframe(1).f_code.co_filename in loop.own_files
-        if is_own and not is_logging(sys._getframe(1)):
-            raise NondeterminismError(message)
+        if type(loop) is WorkflowLoop and loop.own_files != ():  # See `unguarded`.
+            caller = sys._getframe(1)
+            if caller.f_code.co_filename in loop.own_files and not is_logging(caller):
+                raise NondeterminismError(message)
+            if module is random and _is_replayed(caller) and (generator := loop.owner.library_random):
+                return getattr(generator, name)(*args, **kwargs)
         return original(*args, **kwargs)
 
     return guarded
@@ -143,10 +157,7 @@ def _patches() -> list[Patch]:
     ] + [
         (
             vars(module),
-            {
-                name: _guarded(getattr(module, name), _message(module, name, use))
-                for name, use in each.items()
-            },
+            {name: _guarded(module, name, use) for name, use in each.items()},
         )
         for module, each in _REPLACEMENTS.items()
     ]

@@ -6,13 +6,15 @@ The decision is made only while the loop is idle, or when the function ends, so 
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections.abc import Callable
 from typing import Any
 
 from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.errors import CallFailed
-from thaiyyal.workflows.event_loop import WorkflowTask
+from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested, causes, failure_of, first_member
+from thaiyyal.workflows.task_lines import task_lines
 
 
 class TaskSupervisor:
@@ -32,16 +34,34 @@ class TaskSupervisor:
         self._new: list[asyncio.Future[Any]] = []
         self._deferred: list[asyncio.Future[Any]] = []  # The function may still await these.
         self._urgent: dict[int, BaseException] = {}  # by identity; they may reach a `gather` or an outer task
+        self._discarded: dict[int, BaseException] = {}  # by identity; a `gather` or `shield` may pass them on
 
     def future_failed(self, future: asyncio.Future[Any]) -> None:
         """Watch a task or future that has just ended with an exception."""
         error = _exception_of(future)
-        if not isinstance(error, asyncio.CancelledError):
-            self._new.append(future)
-            if isinstance(error, RestartRequested) or (
-                isinstance(future, WorkflowTask) and future.is_listener
-            ):
-                self._urgent[id(error)] = error
+        if isinstance(error, asyncio.CancelledError):
+            return
+        self._new.append(future)
+        if isinstance(error, RestartRequested) or self._is_service_loop(future, error):
+            self._urgent[id(error)] = error
+        if isinstance(future, WorkflowTask) and future.is_discarded:
+            self._discarded[id(error)] = error
+
+    def _is_service_loop(self, task: asyncio.Future[Any], error: BaseException) -> bool:
+        """Return whether a failed task has read signals in a loop, or its exception has ended an endless loop."""
+        loop, endless = task.get_loop(), task_lines(self._sites).in_endless_loops
+        if not (isinstance(task, WorkflowTask) and isinstance(loop, WorkflowLoop)):
+            return False
+        frames = {
+            frame
+            for frame, line in traceback.walk_tb(error.__traceback__)
+            if (frame.f_code.co_filename, line) in endless
+        }
+        for other in (
+            loop.tasks if frames else ()
+        ):  # A loop may catch an exception, and pass it on in a future.
+            frames.difference_update(loop.owner.activity.frames_of(other))
+        return task.is_listener or bool(frames)
 
     def callback_failed(self, error: BaseException) -> None:
         """Record the exception of a callback. A callback may read the result of a cancelled task."""
@@ -90,9 +110,15 @@ class TaskSupervisor:
     def _review(self) -> None:
         """Raise the new exceptions that cannot wait, and defer the others."""
         futures, self._new = self._new, []
+        discarded, self._discarded = self._discarded, {}
         for future in filter(_is_unretrieved, futures):
             error = _exception_of(future)
-            is_discarded = isinstance(future, WorkflowTask) and future.is_discarded
+            if getattr(future, "is_gathered", False) and _is_failure(error):
+                self._deferred.append(
+                    future
+                )  # `return_exceptions=True` reads it when all its tasks have ended.
+                continue
+            is_discarded = future.is_discarded if isinstance(future, WorkflowTask) else id(error) in discarded
             if is_discarded or any(id(each) in self._urgent for each in causes(error)):
                 future.exception()
                 self._raise(error)

@@ -1,10 +1,13 @@
 """Tests the context, the guards, the log and the durations of workflow functions."""
 
 import decimal
+import random
 import textwrap
 
 import pytest
 
+from tests.support.rigs.code_rig import CodeDriver
+from tests.support.rigs.saga_rig import ROOT
 from thaiyyal.workflows import registered
 from thaiyyal.workflows.call_sites import call_sites_of
 from thaiyyal.workflows.hidden_calls import imported_names
@@ -203,3 +206,37 @@ def test_a_negative_sleep_ends_at_once_and_an_infinite_timer_never_fires(drive, 
     d.run()
     d.wait(1)
     assert d.result() is None
+
+
+LIBRARY = """
+import uuid
+library = {"random": random, "uuid": uuid}
+exec("def jitter(): return [random.random(), random.uniform(1, 5)]", library)
+exec("def token(): return uuid.uuid4().hex", library)
+"""
+
+
+def test_a_library_gets_random_values_that_replay_from_a_separate_stream(drive):
+    source = """
+        @workflow
+        async def main(ctx):
+            for _ in range(2):
+                exec("random.random()" * (len(library) == 5), library)  # as in a module's first import
+                library["is_imported"] = True
+                await ctx.call(write, library["jitter"]())
+            return ctx.random().random()
+    """
+    d, shared = drive(LIBRARY + textwrap.dedent(source)), random.Random(f"{ROOT} libraries")
+    d.begin()
+    assert d.result() == random.Random(ROOT).random()
+    assert d.written == [[shared.random(), shared.uniform(1, 5)] for _ in range(2)]
+
+
+def test_the_uuids_of_a_library_stay_unpredictable(load):
+    module, tokens = load(LIBRARY + "@workflow\nasync def main(ctx):\n    return library['token']()"), set()
+    for _ in range(2):
+        d = CodeDriver()
+        d.module = module
+        d.begin()
+        tokens.add(d.result())
+    assert len(tokens) == 2

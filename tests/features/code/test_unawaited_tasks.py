@@ -109,9 +109,62 @@ def test_an_exception_that_can_no_longer_be_awaited_fails_the_function(begin, bo
     assert error_of(begin(body)) == IN_BROKEN
 
 
+@pytest.mark.parametrize(
+    "start",
+    [
+        "tasks = set()\nt = asyncio.create_task(ctx.call(write, 1))\ntasks.add(t)\nt.add_done_callback(tasks.discard)",
+        "main.task = asyncio.create_task(ctx.call(write, 1))\nstop = lambda: main.task.cancel()",
+        "both = asyncio.gather(ctx.call(write, 1), ctx.signal('never'))",
+    ],
+    ids=["set", "attribute", "gather"],
+)
+def test_a_failed_task_that_no_code_awaits_stops_the_later_writes(begin, start):
+    d = begin(f"{start}\nawait ctx.sleep(100)\nawait ctx.call(write, 'too late')", until=["write"])
+    d.fail("write")
+    d.run()
+    assert (d.root.status, d.root.error.code, d.written) == ("failed", "refused", [])
+
+
+@pytest.mark.parametrize("cause", ["ZeroDivisionError", "step write failed"])
+@pytest.mark.parametrize("wait", ["await queue.get()", "await ctx.sleep(1) or await queue.get()"])
+def test_an_endless_loop_fails_the_function_at_once_even_if_the_cleanup_awaits_it(begin, wait, cause):
+    body = f"""
+        queue = asyncio.Queue()
+        async def work():
+            while True:
+                await ctx.call(write, 10 // ({wait}))
+        worker = asyncio.create_task(work())
+        try:
+            while True:
+                queue.put_nowait(await ctx.signal("job"))
+        finally:
+            worker.cancel()
+            await asyncio.gather(worker, return_exceptions=True)
+    """
+    d = begin(body)
+    for job in (0 if cause == "ZeroDivisionError" else 1, 2):
+        d.signal("job", job)
+    d.wait(1)
+    d.run(until=["write"])
+    if d.ready():
+        d.fail("write")
+        d.run()
+    assert (cause in error_of(d), d.written) == (True, [])
+
+
+@pytest.mark.parametrize("failing", ["broken(ctx)", "asyncio.gather(broken(ctx))", "listen(ctx)"])
+def test_an_exception_that_gather_returns_is_not_reported(begin, failing):
+    d = begin(f"return repr(await asyncio.gather({failing}, ctx.signal('go'), return_exceptions=True))")
+    d.signal("order", {})
+    d.run()
+    d.signal("go", 1)
+    key = "id" if "listen" in failing else "broken"
+    assert (d.result(), d.logs) == (f"[KeyError('{key}'), 1]", [])
+
+
 @pytest.mark.parametrize("end", ["return 1", "task.cancel()", "ctx.restart(is_last=True)"])
 def test_any_other_exception_is_logged_and_fails_the_function_at_its_end(begin, end):
-    d = begin(f"task = asyncio.create_task(broken(ctx))\nawait ctx.signal('go')\n{end}")
+    d = begin(f"task = asyncio.create_task(broken(ctx))\nif await ctx.signal('go'):\n    await task\n{end}")
     gc.collect()
     assert not d.root.status
     assert [IN_BROKEN in line for line in d.logs] == [True]
@@ -121,7 +174,10 @@ def test_any_other_exception_is_logged_and_fails_the_function_at_its_end(begin, 
 
 
 def test_a_retry_repeats_a_failed_call_that_nothing_has_awaited(begin):
-    d = begin("task = asyncio.create_task(ctx.call(write, 'mail'))\nawait ctx.sleep(5)", until=["write"])
+    body = (
+        "task = asyncio.create_task(ctx.call(write, 'mail'))\nawait ctx.sleep(5)\nif is_last:\n    await task"
+    )
+    d = begin(body, until=["write"])
     d.fail("write")
     d.run()
     d.wait(5)
@@ -147,6 +203,7 @@ def test_an_exception_during_the_final_cancellation_fails_the_function(begin):
 def test_an_own_exception_or_a_cancellation_takes_precedence_and_the_other_is_logged(begin):
     body = (
         "task = asyncio.create_task(broken(ctx))\nawait ctx.signal('go')\nraise StepFailed('own', code='own')"
+        "\nawait task"
     )
     failed = begin(body)
     failed.signal("go")
@@ -166,7 +223,34 @@ AWAITED_LATER = {
     "shield": "task = asyncio.shield(broken(ctx))",
     "wait": "(task,), _ = await asyncio.wait([asyncio.create_task(broken(ctx))])",
     "as_completed": "(task,) = map(asyncio.ensure_future, asyncio.as_completed([broken(ctx)]))",
-    "return_exceptions": "await asyncio.gather(ctx.call(write, 1), return_exceptions=True)\ntask = asyncio.ensure_future(broken(ctx))",
+    "return_exceptions": """
+await asyncio.gather(ctx.call(write, 1), return_exceptions=True)
+task = asyncio.ensure_future(broken(ctx))""",
+    "a polling loop": """
+async def poll():
+    while True:
+        if await ctx.call(write, 1):
+            return
+task = asyncio.create_task(poll())""",
+    "a loop that an exception ends": """
+async def collect():
+    with contextlib.suppress(StopAsyncIteration):
+        while True:
+            await broken(ctx)
+task = asyncio.create_task(collect())""",
+    "a loop that passes it on": """
+reply = asyncio.get_running_loop().create_future()
+async def serve():
+    while True:
+        try:
+            await broken(ctx)
+        except KeyError as error:
+            reply.set_exception(error)
+        await ctx.signal("never")
+async def ask():
+    await reply
+asyncio.create_task(serve())
+task = asyncio.create_task(ask())""",
     "a done callback": """
 task = asyncio.create_task(broken(ctx))
 for each in (asyncio.create_task(broken(ctx)), asyncio.create_task(ctx.signal("never"))):
