@@ -3,9 +3,10 @@
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.lifecycle.business_keys import StartOptions
+from node.coordinator.run.lifecycle.business_keys import StartOptions, business_key_of
 from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.executions.start_options import KeyedSignal
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from tests.support.rigs.saga_rig import step, undoable, value, workflow
 
 A, B, C = (f"{number:026}" for number in (1, 2, 3))
@@ -182,3 +183,10 @@ def test_a_child_needs_a_valid_key(driver):
     driver.start(workflow([step("one", "sub_workflow", workflow_id="order", inputs={"order": ""})]))
     driver.run()
     assert driver.root.error.code == "inputs_invalid"
+
+
+@pytest.mark.parametrize(("level", "zone"), [(LEVEL_0_23, "[Europe/Berlin]"), (LEVEL_0_24, "")])
+def test_a_key_omits_the_zone_name_of_a_time_from_feature_level_21(driver, level, zone):
+    driver.state.level, time = level, "2027-03-26T09:00:00+01:00"
+    start(driver, A, order=f"{time}[Europe/Berlin]")
+    assert business_key_of(driver.executions[A])[2] == time + zone
