@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from node.coordinator.state.executions.execution import Execution
 from node.errors import RequestInvalid, TooLarge
 from node.language import codec
 from node.language.declared_types import DeclaredTypes
+from node.language.exact_results import exact_result_of, with_exact_result
 from node.language.values import Value
 from node.worker.python_steps.user_steps import from_result, to_plain
 from pytest_thaiyyal.catalog import Catalog, problems_text
@@ -25,11 +27,11 @@ from pytest_thaiyyal.steps import TaskRunner
 from pytest_thaiyyal.waits import decision_command, signal_command, waits_of, waits_text
 from thaiyyal import files, workflows
 from thaiyyal._transport.values import for_receiver
-from thaiyyal.contract.conversion import ConversionError, hints_of
+from thaiyyal.contract.conversion import ConversionError, dump, hints_of
 from thaiyyal.models import ExecutionFailed, parse_execution
 from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.call_sites import step_declaration
-from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
+from thaiyyal.workflows.declarations import declaration_of
 from thaiyyal.workflows.stored_values import load_value
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
@@ -78,8 +80,8 @@ class Workflows:
         workflow_id = runner.catalog.add(workflow)
         compiled = runner.register(workflow_id, runner.catalog.definition(workflow_id))
         given = {name: _to_value(each, name, compiled.types) for name, each in inputs.items()}
-        if compiled.control.code_step is not None:
-            given[EXACT_RESULT] = True
+        if compiled.control.code_step is not None and _result_hint(workflow_id) is not Any:
+            given = with_exact_result(given, "preferred")
         context = codec.encode(given) if given else None
         try:
             context = context if compiled.bind is None else compiled.bind(context)
@@ -190,11 +192,17 @@ class ExecutionHandle:
         ended = parse_execution(files.from_json(execution_json(view)))
         if x.status != "completed":
             raise ExecutionFailed(ended)
-        declared = workflows.registered().get(x.workflow_id)
-        if declared is None or plan.code_step is None:
-            return ended.final_output
-        result = to_plain(codec.decode(x.outputs[plan.code_step]))
-        return load_value(result, hints_of(declared.function)["return"], "result", is_checked=False)
+        hint = _result_hint(x.workflow_id)
+        is_exact = x.context is not None and exact_result_of(codec.decode(x.context))
+        if plan.code_step is not None and (is_exact or hint is not Any):
+            with contextlib.suppress(ConversionError):
+                stored = to_plain(codec.decode(x.outputs[plan.code_step]))
+                result = load_value(stored, hint, "result", is_checked=False)
+                dump(
+                    result, hint, is_result=True
+                )  # Without an exact form, restoring may have changed the value.
+                return result
+        return ended.final_output
 
     def signal(self, name: str, payload: Any = None) -> None:
         """Send a signal, and run until the execution ends or has to wait. An early signal is buffered."""
@@ -271,6 +279,12 @@ def _seconds(duration: float | timedelta) -> float:
     if not isinstance(seconds, int | float) or not 0 <= seconds < 1e11:
         fail(f"{duration!r} is not a valid duration; pass seconds or a timedelta, from 0 to 3,000 years")
     return seconds
+
+
+def _result_hint(workflow_id: str) -> Any:
+    """Return the return annotation of a workflow function, or `Any` if it has none."""
+    declared = workflows.registered().get(workflow_id)
+    return Any if declared is None else hints_of(declared.function)["return"]
 
 
 def _refusal_of_code(workflow_id: str, signal: str | None, value: bytes | None) -> str:

@@ -223,7 +223,7 @@ class _TaskRun:
         if EXACT_RESULT not in inputs:
             return self._value(MOCKED_CHILD, result)
         function = workflows.registered()[workflow_id].function
-        return self._value(MOCKED_CHILD, self._invoke(lambda: stored_result(function, result, is_exact=True)))
+        return self._value(MOCKED_CHILD, self._invoke(lambda: stored_result(function, result, "required")))
 
     async def _send(self, request: base.HttpRequest) -> base.HttpResponse:
         """Implement `Services.http`."""

@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
@@ -119,12 +119,20 @@ def complete_file_path(
     return [CompletionItem(incomplete, type="file")]
 
 
+MANY_DIGITS: Final = re.compile(r"[0-9.]{17}")
+"""Matches a number that may be rounded when it is parsed."""
+
+
 class InputPairs(dict[str, Any]):
-    """Parsed NAME=VALUE arguments. `texts` has the original text of each value that did not parse as a string."""
+    """Parsed NAME=VALUE arguments. `texts` has the original text of each value that did not parse as a string.
+
+    `file_text` is the text of the files that have supplied objects of values.
+    """
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
         self.texts: dict[str, str] = {}
+        self.file_text = ""
 
 
 def parse_pairs(
@@ -143,6 +151,7 @@ def parse_pairs(
         if value.startswith("@"):
             source = read_object(value[1:], "inputs are a JSON object")
             many |= source.value
+            pairs.file_text += f"{source.text}\n"
             continue
         name, equals, text = value.partition("=")
         if not equals or not name:
@@ -155,7 +164,7 @@ def parse_pairs(
         elif not isinstance(pairs[name], str):
             pairs.texts[name] = as_typed
     result = InputPairs(many | pairs)
-    result.texts = pairs.texts
+    result.texts, result.file_text = pairs.texts, pairs.file_text
     return result
 
 
@@ -213,21 +222,23 @@ def apply_declared_types(inputs: InputPairs | None, workflow: Any) -> dict[str, 
     if not inputs:
         return inputs
     strings = _inputs_of_type(workflow, "string")
-    others = (f"{json.dumps(name)}:{text}" for name, text in inputs.texts.items() if name not in strings)
-    refuse_rounded_decimals(f"{{{','.join(others)}}}", workflow)
-    return inputs | {name: text for name, text in inputs.texts.items() if name in strings}
+    typed = inputs | {name: text for name, text in inputs.texts.items() if name in strings}
+    others = (text for name, text in inputs.texts.items() if name not in strings)
+    refuse_rounded_decimals("\n".join([inputs.file_text, *others]), typed, workflow)
+    return typed
 
 
-def refuse_rounded_decimals(text: str, workflow: Any, signal: str | None = None) -> None:
-    """End the command if parsing has rounded a `Decimal` in JSON text: the payload of `signal`, or else the inputs."""
-    if not isinstance(workflow, dict) or "types" not in workflow:
+def refuse_rounded_decimals(text: str, value: Any, workflow: Any, signal: str | None = None) -> None:
+    """End the command if parsing `text` has rounded a `Decimal` in the payload of `signal`, or else in the inputs."""
+    if not isinstance(workflow, dict) or "types" not in workflow or not MANY_DIGITS.search(text):
         return
     from node.language.inputs import parse_types
-    from node.language.rounded_numbers import rounded_decimal, with_visible_rounding
+    from node.language.rounded_numbers import rounded_decimal
+    from thaiyyal.contract.rounded_numbers import rounded_numbers
 
-    value = with_visible_rounding(text.encode(errors="replace"))
-    types = None if value is None else parse_types(workflow["types"], workflow.get("nodes"))
-    if types is not None and (issue := rounded_decimal(types, signal, value)):
+    rounded = rounded_numbers(text.encode(errors="replace"))
+    types = parse_types(workflow["types"], workflow.get("nodes")) if rounded else None
+    if types is not None and (issue := rounded_decimal(types, signal, value, rounded)):
         raise click.UsageError(issue.message)
 
 
@@ -243,7 +254,7 @@ async def apply_registered_types(
     client: Client, workflow_id: str, version: VersionPin, pairs: InputPairs | None
 ) -> dict[str, Any] | None:
     """Apply a registered workflow's declared input types, fetching its definition only if necessary."""
-    if not pairs or not pairs.texts:
+    if not pairs or not (pairs.texts or MANY_DIGITS.search(pairs.file_text)):
         return pairs
     try:
         registered = await client.get_workflow(workflow_id, version=version)

@@ -7,7 +7,7 @@ work. If it cannot decide, it accepts the value, because the function converts t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
@@ -18,11 +18,10 @@ from msgspec import Struct
 
 from node.language.values import Bytes, Value, json_form
 from thaiyyal.contract.conversion import ConversionError, load
+from thaiyyal.contract.rounded_numbers import may_be_rounded
 
 steps_max: Final = 50_000
 """The number of values that one check visits on an event loop."""
-decimal_digits_max: Final = 15
-"""The number of significant digits that a float always preserves."""
 TAG: Final = "$python"
 SEND_A_STRING: Final = "has too many digits for a JSON number; send it as a string"
 _CHOICES_SHOWN_MAX: Final = 10
@@ -95,10 +94,15 @@ class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
         """Return the schema of a signal's payload, or None if any payload is valid."""
         return self.signals.get(name, self.other_signals)
 
-    def mismatch(self, schema: Schema, value: Value, steps: int = steps_max) -> Mismatch | None:
-        """Return why a value does not match one of the schemas, or None. At most `steps` values are visited."""
+    def mismatch(
+        self, schema: Schema, value: Value, steps: int = steps_max, rounded: Collection[float] = ()
+    ) -> Mismatch | None:
+        """Return why a value does not match one of the schemas, or None. At most `steps` values are visited.
+
+        `rounded` has the numbers that are known to have lost digits (node/language/rounded_numbers.py).
+        """
         try:
-            return _Check(self.definitions, steps).value(schema, value)
+            return _Check(self.definitions, steps, rounded).value(schema, value)
         except (_Undecided, RecursionError):
             return None
 
@@ -108,10 +112,11 @@ class _Undecided(Exception):
 
 
 class _Check:
-    __slots__ = ("_definitions", "_steps")
+    __slots__ = ("_definitions", "_rounded", "_steps")
 
-    def __init__(self, definitions: Mapping[str, Schema], steps: int) -> None:
+    def __init__(self, definitions: Mapping[str, Schema], steps: int, rounded: Collection[float]) -> None:
         self._definitions = definitions
+        self._rounded = rounded
         self._steps = steps
 
     def value(self, schema: Schema | bool | None, value: Value) -> Mismatch | None:
@@ -138,7 +143,11 @@ class _Check:
             return self._object(schema, value)
         if kind == "array":
             return self._array(schema, value)
-        if schema.format in ("decimal", "exact") and type(value) is float and may_be_rounded(value):
+        if (
+            schema.format in ("decimal", "exact")
+            and type(value) is float
+            and (may_be_rounded(value) or abs(value) in self._rounded)
+        ):
             return Mismatch("", SEND_A_STRING)
         if schema.format in _FORMATS:
             self._steps -= 10
@@ -201,10 +210,3 @@ def _format_mismatch(name: str, value: Any) -> Mismatch | None:
     except ConversionError:
         return Mismatch("", f"must be {example}")
     return None
-
-
-def may_be_rounded(number: float) -> bool:
-    """Return whether a float has so many digits that it may differ from the JSON number that it was read from."""
-    if number % 1 == 0:
-        return abs(number) > 2**53
-    return float(f"{number:.{decimal_digits_max}g}") != number

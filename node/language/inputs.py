@@ -313,19 +313,29 @@ def bind_inputs(
 
 
 def type_problems(
-    types: DeclaredTypes, inputs: dict[str, Value], steps: int, unread: Collection[str] = ()
+    types: DeclaredTypes,
+    inputs: dict[str, Value],
+    steps: int,
+    unread: Collection[str] = (),
+    rounded: Collection[float] = (),
 ) -> list[ValidationIssue]:
     """Return why inputs do not have the types that their function declares. See `bind_inputs` for `unread`."""
     named = [name for name in types.inputs if name in inputs]
     found = {
         name + mismatch.path: mismatch.text
         for name in named
-        if (mismatch := types.mismatch(types.inputs[name], inputs[name], max(steps // len(named), 1)))
+        if (
+            mismatch := types.mismatch(types.inputs[name], inputs[name], max(steps // len(named), 1), rounded)
+        )
         and (name not in unread or (mismatch.expected and not mismatch.path))
     }
     # A test run or a fork can bring a whole batch.
     is_item = not found and not unread and "batch" not in inputs
-    if is_item and types.start is not None and (mismatch := types.mismatch(types.start, inputs, steps)):
+    if (
+        is_item
+        and types.start is not None
+        and (mismatch := types.mismatch(types.start, inputs, steps, rounded))
+    ):
         found[mismatch.path.removeprefix(".")] = mismatch.text
     return [
         ValidationIssue(f"inputs.{path}", f"input {path!r} {text}")

@@ -48,6 +48,8 @@ class Event:
             has already ended, raise `StepFailed(code="not_acknowledged")`, so that the redelivery is recognized.
         behind: The number of messages that wait after this one, if known.
         problem: Why the message must not start the workflow. It is then recorded as a rejected message.
+        json_text: The JSON from which `value` was parsed, if any. With it, the node rejects a message whose number a
+            `Decimal` would receive rounded.
     """
 
     value: Any
@@ -58,6 +60,7 @@ class Event:
     ack: Callable[[], object] | None = None
     behind: int | None = None
     problem: str = ""
+    json_text: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

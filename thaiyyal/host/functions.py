@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from contextvars import Context
+from contextvars import Context, copy_context
 from typing import Any, Final, cast
 
 from thaiyyal.host.steps import HostStepCall, current_call
@@ -38,7 +38,19 @@ def replay_history(name: str, request: Mapping[str, Any], shows_tasks: bool) -> 
 
 def check_types(name: str, signal: str | None, value: Any) -> dict[str, Any]:
     """Return whether the workflow `name` would reject the payload of a signal, or else the inputs of a start."""
-    return {"refusal": refusal_of(registered()[name], signal, value)}
+    context = copy_context()
+    context.run(current_call.set, cast(HostStepCall, _DiscardedOutput()))
+    return {"refusal": context.run(refusal_of, registered()[name], signal, value)}
+
+
+class _DiscardedOutput:
+    """Receives what a validator prints or logs during a check. It may quote the value, which belongs in no log yet."""
+
+    is_over = False
+    printed: dict[str, str] | None = None
+
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
+        pass
 
 
 def _discard_idle() -> None:

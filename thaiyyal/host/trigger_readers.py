@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from thaiyyal.contract.invocation import validate_yielded
+from thaiyyal.contract.rounded_numbers import rounded_numbers
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.contract.triggers import Event, Progress
 from thaiyyal.files import in_json
@@ -69,7 +70,8 @@ def _encode_event(each: Event | Progress) -> tuple[bytes, int]:
         return pack_body([False, None, each.position, None, False, behind, str(each.warning)]), 0
     metadata = [each.position, each.id, bool(each.redelivered), behind]
     try:
-        body = pack_body([True, each.value, *metadata, str(each.problem)])
+        rounded = sorted(rounded_numbers(each.json_text)) if each.json_text else []
+        body = pack_body([True, each.value, *metadata, str(each.problem), rounded])
         values = _count_values(body) if len(body) > _SMALL_BYTES else 0
         if values <= message_values_max:
             return body, values

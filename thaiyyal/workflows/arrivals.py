@@ -31,6 +31,7 @@ _ROOT: Final = "inputs"
 class _InputShapes(NamedTuple):
     named: dict[str, Shape]
     start: Shape | None  # The type of the items of `batch`.
+    others: Shape | None  # The type of `**` inputs.
 
 
 @cache
@@ -45,7 +46,8 @@ def _input_shapes(declared: DeclaredWorkflow) -> _InputShapes:
     batch = named.pop(BATCH, None) if BATCH in (declared.policy or {}) else None
     members = () if batch is None else batch.parts if batch.kind is Union else (batch,)
     items = (each.parts[0] for each in members if each.kind in ARRAYS and not each.is_fixed_tuple)
-    return _InputShapes(named, next(items, None))
+    others = (shape_of(hints[each.name]) for each in parameters if each.kind is each.VAR_KEYWORD)
+    return _InputShapes(named, next(items, None), next(others, None))
 
 
 def _signal_shapes(declared: DeclaredWorkflow, name: str | None) -> list[Shape]:
@@ -78,7 +80,7 @@ def declared_types(declared: DeclaredWorkflow) -> Json:
 
 def _annotations(declared: DeclaredWorkflow) -> Json:
     """Describe the annotations for the Python client. The name "" stands for all other inputs or signals."""
-    named, start = _input_shapes(declared)
+    named, start, _ = _input_shapes(declared)
     inputs = {name: [each] for name, each in ((start.fields if start else {}) | named).items()}
     for each in inspect.signature(declared.function).parameters.values():
         if each.kind is each.VAR_KEYWORD or (start and each.name == BATCH):
@@ -99,9 +101,12 @@ def refusal_of(declared: DeclaredWorkflow, signal: str | None, value: Any) -> tu
     if signal is not None:
         refusals = [_refusal(value, each, "payload") for each in _signal_shapes(declared, signal)]
         return refusals[0] if refusals and all(refusals) else None
-    named, start = _input_shapes(declared)
+    named, start, others = _input_shapes(declared)
     for name, shape in named.items():
         if name in value and (found := _refusal(value[name], shape, name)):
+            return found
+    for name in value if others is not None else ():
+        if name not in named and name != BATCH and (found := _refusal(value[name], others, "[...]")):
             return found
     if start is not None and BATCH not in value and (found := _refusal(value, start, _ROOT)):
         return found[0].removeprefix(_ROOT).removeprefix("."), found[1]

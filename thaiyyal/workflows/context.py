@@ -185,6 +185,8 @@ class WorkflowContext:
             workflow, function = declared.name, workflow
         elif args:
             raise TypeError(f"pass the inputs of {workflow} by name")
+        if self._run.version > 1:
+            kwargs.pop(EXACT_RESULT, None)  # The inputs may come from outside.
         arguments = {"workflow_id": workflow, "inputs": kwargs}
         inputs = self._dump(function, kwargs, workflow)
         exact = None if inputs is None else arguments | {"inputs": inputs | {EXACT_RESULT: True}}

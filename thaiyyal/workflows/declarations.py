@@ -14,7 +14,8 @@ from thaiyyal.step_types import StepTypeError
 EXACT_RESULT: Final = "$exact_result"
 """The reserved input with which a Python caller requests the result of a function in its exact form.
 
-As an input, it is stored with the execution, so it also applies after a retry or a migration.
+As an input, it is stored with the execution, so it also applies after a retry or a migration. See
+node/language/exact_results.py.
 """
 
 _F = TypeVar("_F", bound=Callable[..., Coroutine[Any, Any, Any]])

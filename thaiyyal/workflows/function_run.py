@@ -71,7 +71,7 @@ class FunctionRun:
         self.execution_id: Final[str] = request["execution_id"]
         self.version: Final[int] = request.get("version", 1)  # See `FUNCTION_VERSION`.
         self.context: Final = own_context() if self.version > 1 else Context()
-        self.has_exact_result: Final[bool] = request.get("has_exact_result", False)
+        self.exact_result: Final[str] = request.get("exact_result", "")
         self.started_at: Final[float] = request["started_at"]
         self.inputs: Final[dict[str, Any]] = dict(request["inputs"])
         self.generated: Final = GeneratedValues(request, lambda: self.received)
@@ -338,9 +338,7 @@ class FunctionRun:
             inputs = self.generated.load_inputs(self.declared.function, self.inputs)
             coroutine = self.declared.function(ctx, **inputs)
             self.frame = getattr(coroutine, "cr_frame", None)
-            self.result = stored_result(
-                self.declared.function, await coroutine, is_exact=self.has_exact_result
-            )
+            self.result = stored_result(self.declared.function, await coroutine, self.exact_result)
         except BaseException as raised:
             error = raised
         self._has_returned, ended_at = True, self.received - 1

@@ -74,14 +74,20 @@ def refuse_masked(arguments: Mapping[str, Any], stored: Mapping[str, Any], targe
         raise _not_storable(f"an argument of {target}", error) from None
 
 
-def stored_result(function: Callable[..., Any], value: Any, *, is_exact: bool) -> Any:
-    """Return the result of a workflow function as the engine stores it, or raise `StepFailed`."""
+def stored_result(function: Callable[..., Any], value: Any, exact_result: str) -> Any:
+    """Return the result of a workflow function as the engine stores it, or raise `StepFailed`.
+
+    `exact_result` is `required` for a parent function, and "" for a caller that gets plain data. A test passes
+    `preferred`, which gives plain data if the value has no exact form.
+    """
     what = "the result of the function"
     try:
         with unguarded():
-            data = dump(value, hints_of(function)["return"], is_result=True) if is_exact else value
+            data = dump(value, hints_of(function)["return"], is_result=True) if exact_result else value
     except ConversionError as error:
-        raise _not_storable(what, error) from None
+        if exact_result == "required":
+            raise _not_storable(what, error) from None
+        data = value
     return stored_copy(data, what)
 
 

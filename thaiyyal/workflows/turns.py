@@ -10,8 +10,8 @@ A request has these fields:
 - `events`: `[kind, call, time, value]` for each new event, or for all events in a replay. The kinds are 0 for a result,
   1 for a failure, 2 for a cancelled call that has stopped, and 3 for the cancellation of the execution.
 
-Without a session, it also has `version` (that of the `code` step), `inputs`, `has_exact_result` (whether
-the receiver of the result is Python code), `seed`, `started_at`, and the history to compare the function with:
+Without a session, it also has `version` (that of the `code` step), `inputs`, `exact_result` (see
+`stored_result`), `seed`, `started_at`, and the history to compare the function with:
 
 - `calls`: `[step, arguments, location, is cancelled]` for each call so far.
 - `received`: the number of events that earlier turns have passed on, or -1 before the first turn.

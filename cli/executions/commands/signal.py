@@ -17,8 +17,7 @@ Examples:
 
 from __future__ import annotations
 
-import re
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -26,6 +25,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.files import json_argument
 from cli.common.node_calls import call_node
 from cli.common.options import (
+    MANY_DIGITS,
     InputPairs,
     apply_registered_types,
     json_option,
@@ -39,7 +39,6 @@ from cli.ui.output import note, out_console, print_json, status_text
 from thaiyyal.client import ApiError, Client, Execution
 
 PARENT = "executions"
-_MANY_DIGITS: Final = re.compile(r"[0-9.]{17}")
 
 
 @click.command()
@@ -94,8 +93,8 @@ def command(
     async def request(client: Client) -> Execution:
         workflow = execution_id.partition("/")[0]
         inputs = await apply_registered_types(client, workflow, None, pairs) if pairs else {}
-        if _MANY_DIGITS.search(text) and (definition := await _definition(client, execution_id)):
-            refuse_rounded_decimals(text, definition, name)
+        if MANY_DIGITS.search(text) and (definition := await _definition(client, execution_id)):
+            refuse_rounded_decimals(text, value, definition, name)
         return await client.signal(
             execution_id,
             name,

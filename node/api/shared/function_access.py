@@ -7,13 +7,14 @@ import logging
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 import msgspec
 
 from node.api.shared.function_replays import FunctionReplayer
 from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.leader.admission.type_checks import UNREAD
+from node.coordinator.leader.admission.type_checks import NOT_READABLE, UNREAD, Plaintext
 from node.errors import ThaiyyalError
 from node.language.messages import NewDataKey
 from node.language.values import Value
@@ -34,6 +35,8 @@ check_s_max: Final = 10.0
 """The time that a host has for a check, including its start."""
 pause_s: Final = 30.0
 """The time for which a package is not asked again after its host has failed."""
+checks_at_once_max: Final = 8
+"""The number of checks that are sent to the hosts of one package at a time. Others wait, within `check_s_max`."""
 _LARGE_AT_ONCE_MAX: Final = 2
 _FILE_HEADS: Final = range(0xC7, 0xCA)
 _TEXT_CHARS_MAX: Final = 500
@@ -50,17 +53,19 @@ class DeployedFunctions:
         self._leader = leader
         self._replayer = leader.singleton(FunctionReplayer)
         self._large_slots = asyncio.Semaphore(_LARGE_AT_ONCE_MAX)
+        self._slots: WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = WeakValueDictionary()
         self._paused_until: dict[tuple[str, str], float] = {}
 
     async def plaintext(
         self, tenant: str, value: bytes, new_key: NewDataKey | None, *, reads_files: bool
-    ) -> tuple[bytes, bool]:
+    ) -> Plaintext:
         """See `FunctionAccess`."""
-        left = payload_bytes_max
+        left, is_whole = payload_bytes_max, True
 
         def within_limit(reference: PayloadReference) -> bytes:
-            nonlocal left
+            nonlocal left, is_whole
             if reference.size > left or (reference.head in _FILE_HEADS and not reads_files):
+                is_whole = False
                 return UNREAD
             left -= reference.size
             return reference.encoded()
@@ -68,23 +73,25 @@ class DeployedFunctions:
         try:
             value = replace_references(value, within_limit)
             if not find_references(value):
-                return await self._decrypted(tenant, value, new_key)
+                return await self._decrypted(tenant, value, new_key, is_whole)
             async with self._large_slots:
-                return await self._decrypted(tenant, value, new_key)
+                return await self._decrypted(tenant, value, new_key, is_whole)
         except (ThaiyyalError, DecryptionFailed, ReferenceInvalid):
-            return UNREAD, False
+            return NOT_READABLE
 
-    async def _decrypted(self, tenant: str, value: bytes, new_key: NewDataKey | None) -> tuple[bytes, bool]:
+    async def _decrypted(
+        self, tenant: str, value: bytes, new_key: NewDataKey | None, is_whole: bool
+    ) -> Plaintext:
         value = await self._replayer.without_tenant_encryption(tenant, value)
         locks = sorted(await offload_if_large(len(value), partial(key_scopes_in, value)))
         keys = await self._replayer.class_keys(
             tenant, locks, {} if new_key is None else {new_key.id: new_key.seed}
         )
         if keys is None:
-            return value, self._replayer.node.vault.encryptor(tenant) is not None
+            return Plaintext(value, self._replayer.node.vault.encryptor(tenant) is not None, is_whole)
         if isinstance(keys, str):
-            return UNREAD, True
-        return await offload_if_large(len(value), partial(keys.decrypt, value)), True
+            return NOT_READABLE
+        return Plaintext(await offload_if_large(len(value), partial(keys.decrypt, value)), True, is_whole)
 
     async def refusal(
         self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
@@ -95,15 +102,20 @@ class DeployedFunctions:
             pin for pin in compiled.control.packages if pin in packages and name in packages[pin].workflows
         )
         pin = next(pins, "")
-        if not pin or self._paused_until.get((tenant, pin), 0.0) > monotonic():
+        if not pin or self._is_paused(tenant, pin):
             return None
+        slots = self._slots.setdefault((tenant, pin), asyncio.Semaphore(checks_at_once_max))
         try:
-            async with asyncio.timeout(check_s_max):
+            async with asyncio.timeout(check_s_max), slots:
+                if self._is_paused(tenant, pin):
+                    return None
                 response = await self._replayer.node.hosts.check_types(
                     pin, tenant, name, signal, to_plain(value)
                 )
             found = msgspec.convert(response, _Response).refusal
         except (HostFailed, ThaiyyalError, TimeoutError, msgspec.ValidationError) as error:
+            if self._is_paused(tenant, pin):
+                return None
             now = monotonic()
             self._paused_until = {key: at for key, at in self._paused_until.items() if at > now}
             self._paused_until[tenant, pin] = now + pause_s
@@ -115,3 +127,6 @@ class DeployedFunctions:
             )
             return None
         return found and (found[0][:_TEXT_CHARS_MAX], found[1][:_TEXT_CHARS_MAX])
+
+    def _is_paused(self, tenant: str, pin: str) -> bool:
+        return self._paused_until.get((tenant, pin), 0.0) > monotonic()

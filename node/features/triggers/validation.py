@@ -10,6 +10,7 @@ from node.api.call import Call
 from node.api.requests.bodies import encode_json_value, read_json_object
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
+from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_23, LEVEL_0_24, PACKAGES_LEVEL
 from node.feature_requirements import FUNCTION_LEVELS
@@ -48,6 +49,9 @@ async def validate_schedule(call: Call, name: str, fields: ScheduleBody) -> tupl
             expressions += check_input_templates(inputs, is_webhook="hook" in fields.when)
         except ExpressionError as error:
             raise invalid_value("inputs", str(error)) from None
+        await refuse_rounded_decimals(
+            call, fields.inputs, inputs, workflow_id=fields.workflow, version=fields.version
+        )
     fields = replace(fields, inputs=UNSET, when=with_default_secret(fields.when, name))
     text = encode(fields)
     definition = read_definition(with_interval_start(text, clocks.wall()))

@@ -99,7 +99,7 @@ class Step:
     index: int = -1  # position in the payload
     # a user's type overrides the built-in one of this name (language version 2)
     overrides_builtin: bool = False
-    # a workflow function calls its own Python step, so the arguments and the result have their exact form
+    # a workflow function calls its own Python step or a child, so arguments and results can have their exact form
     is_exact: bool = False
 
 

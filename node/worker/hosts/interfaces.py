@@ -108,6 +108,7 @@ class TriggerItem(NamedTuple):
     behind: int | None
     problem: str = ""  # Why the message is rejected. `value` is None if it cannot be stored.
     # For a `Progress`, `problem` holds its warning.
+    rounded: tuple[float, ...] = ()  # The `rounded_numbers` of the message's JSON.
 
 
 class TriggerEventStream(Protocol):

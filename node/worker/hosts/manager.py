@@ -126,7 +126,9 @@ class HostManager:
     async def _ask_function(self, pin: str, tenant: str, workflow: str, step: str, *request: Any) -> Any:
         await self._catch_up(tenant)
         session = _standalone_session(tenant, workflow, step)
-        operation = HostOperation(self.host_for(self.key_for(pin, session)), session, None, *request)
+        host = self.host_for(self.key_for(pin, session))
+        host.has_secrets = True  # The request has decrypted values.
+        operation = HostOperation(host, session, None, *request)
         response = await operation.result(dict[str, Any])
         return codec.decode(
             operation.output_filter.redactor_for(pack(response)).value(codec.encode(response))

@@ -180,7 +180,7 @@ class HostTriggerReader(HostOperation):
         self._changed.set()
 
     def _read(self, body: bytes) -> TriggerItem:
-        is_message, value, position, id, redelivered, behind, problem = msgspec.convert(
+        is_message, value, position, id, redelivered, behind, problem, rounded = msgspec.convert(
             unpack(body), TriggerItem
         )
         try:
@@ -198,5 +198,5 @@ class HostTriggerReader(HostOperation):
                 problem = problem or ambiguous_match_text(ambiguous[0], "it")
         problem = problem and self.output_filter.text(problem)
         return TriggerItem(
-            is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem
+            is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem, rounded
         )

@@ -19,7 +19,7 @@ from thaiyyal import Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kafka.clients import Feed, Fetcher
 from thaiyyal_kafka.connection import Kafka, Offset, refusal
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.messages import Format, read_body, text_or_bytes, warning
+from thaiyyal_kit.messages import Format, json_text_of, read_body, text_or_bytes, warning
 
 OffsetSpec: Any = admin.OffsetSpec  # type: ignore[attr-defined]
 
@@ -84,7 +84,12 @@ async def messages(
                 async for message, after in fetched:
                     position, behind = _position_of(after, place), max(feed.end - after.offset, 0)
                     if message is not None and (tombstones or message.value() is not None):
-                        yield Event(_shaped(message, format), position=position, behind=behind)
+                        yield Event(
+                            _shaped(message, format),
+                            position=position,
+                            behind=behind,
+                            **json_text_of(message.value()),
+                        )
                     else:
                         yield Progress(position=position, behind=behind)
         except _Truncated as cut:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final, Literal, NoReturn, TypedDict
 
-from thaiyyal import Progress, StepContext, StepFailed
+from thaiyyal import Event, Progress, StepContext, StepFailed
 from thaiyyal.files import in_json
 from thaiyyal_kit.bounds import invalid
 
@@ -123,6 +123,11 @@ def warning(text: str) -> Progress:
         return Progress(warning=text)
     log.warning(text)
     return Progress()
+
+
+def json_text_of(body: bytes | None) -> dict[str, Any]:
+    """Return the argument `json_text` of an `Event`, which a 0.23.0 node lacks."""
+    return {"json_text": body} if hasattr(Event, "json_text") else {}
 
 
 def unconfirmed(why: object) -> StepFailed:

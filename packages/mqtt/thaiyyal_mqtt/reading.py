@@ -18,7 +18,15 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import Rounds, not_acknowledged
-from thaiyyal_kit.messages import KEY_HEADER, Format, identity, read_body, text_or_bytes, warning
+from thaiyyal_kit.messages import (
+    KEY_HEADER,
+    Format,
+    identity,
+    json_text_of,
+    read_body,
+    text_or_bytes,
+    warning,
+)
 from thaiyyal_mqtt.connection import Mqtt, checked_text
 from thaiyyal_mqtt.link import Broken, Link
 from thaiyyal_mqtt.overflow import OverflowDetector
@@ -241,4 +249,10 @@ def _event(message: MQTTMessage, wanted: Format, **more: Any) -> Event:
     }
     name = identity(headers.get(KEY_HEADER), body, message.topic)
     # A broker that crashed forgets what it sent since its last save, so a message with an id is always deduplicated.
-    return Event({**read_body(body, wanted), **about}, id=name, redelivered=bool(message.dup or name), **more)
+    return Event(
+        {**read_body(body, wanted), **about},
+        id=name,
+        redelivered=bool(message.dup or name),
+        **json_text_of(body),
+        **more,
+    )

@@ -14,7 +14,7 @@ from aiormq.exceptions import ChannelPreconditionFailed
 from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import Rounds, not_acknowledged
-from thaiyyal_kit.messages import Format, identity, read_body, warning
+from thaiyyal_kit.messages import Format, identity, json_text_of, read_body, warning
 from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
 from thaiyyal_rabbitmq.decoding import UNREADABLE, plain
 from thaiyyal_rabbitmq.idle_consumer import consume_nothing
@@ -220,4 +220,10 @@ def _event(delivery: DeliveredMessage, wanted: Format, **more: Any) -> Event:
         "reply_to": properties.reply_to,
     }
     name = identity(properties.message_id, delivery.body, about)
-    return Event({**body, **about}, id=name, redelivered=bool(delivery.redelivered), **more)
+    return Event(
+        {**body, **about},
+        id=name,
+        redelivered=bool(delivery.redelivered),
+        **json_text_of(delivery.body),
+        **more,
+    )

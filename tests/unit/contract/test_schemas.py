@@ -14,12 +14,13 @@ import pydantic
 import pytest
 
 from node.language.declared_types import SEND_A_STRING, DeclaredTypes
-from node.language.rounded_numbers import rounded_decimal, with_visible_rounding
+from node.language.rounded_numbers import rounded_decimal
 from node.language.values import from_json
 from node.worker.python_steps.user_steps import to_plain
 from thaiyyal.contract.conversion import ConversionError, load
 from thaiyyal.contract.conversion.schemas import SchemaWriter
 from thaiyyal.contract.conversion.shapes import shape_of
+from thaiyyal.contract.rounded_numbers import rounded_numbers
 
 T = TypeVar("T")
 Color = Enum("Color", {"RED": "red", "TWO": 2})
@@ -202,10 +203,36 @@ def test_a_schema_that_branches_or_loops_forever_ends():
     ("hint", "number", "is_refused"),
     [
         (Decimal, "1.000000000000000001", True),
+        (Decimal, "-1000000000000000001e-18", True),
         (Decimal, "1.500000000000000000", False),
         (float, "0.10000000000000001", False),
     ],
 )
 def test_a_number_that_is_rounded_to_a_short_float_is_found_in_the_text(hint, number, is_refused):
-    value = with_visible_rounding(b'{"count": %b}' % number.encode())
-    assert bool(value and rounded_decimal(types_of(Box[hint]), "s", value)) == is_refused
+    text = b'{"count": %b}' % number.encode()
+    value = from_json(msgspec.json.decode(text))
+    assert bool(rounded_decimal(types_of(Box[hint]), "s", value, rounded_numbers(text))) == is_refused
+
+
+def test_strings_and_integers_are_not_rounded_numbers():
+    assert not rounded_numbers(b'["1.000000000000000001", 100000000000000000001, "1.2.3.4.5.6.7.8.9.0 "]')
+
+
+class Directory(pydantic.BaseModel, extra="forbid"):
+    ages: dict[str, list[pydantic.PositiveInt | None]] = pydantic.Field({}, alias="Ages")
+    models: dict[str, Model] = {}
+
+
+@pytest.mark.parametrize(
+    ("data", "path"),
+    [
+        ({"Ages": {"ann@example.org": [1, -1]}}, "p.Ages[...][1]"),
+        ({"models": {"ann@example.org": {}}}, "p.models[...].count"),
+        ({"ann@example.org": 1}, "p[...]"),
+    ],
+)
+def test_the_path_of_an_error_in_a_model_has_no_keys(data, path):
+    with pytest.raises(ConversionError) as raised:
+        load(data, Directory, "p")
+    found, _, reason = str(raised.value).partition(": ")
+    assert (found, "ann@" in reason) == (path, path == "p[...]")

@@ -72,12 +72,45 @@ def test_the_form_of_a_result_depends_on_its_receiver_even_after_a_restart(workf
         return Decimal("1.50") if inputs else ctx.restart(has_restarted=True)
 
     @workflow
-    async def main(ctx):
+    async def main(ctx) -> list:
         return [await ctx.child(price), await ctx.child("price")]
 
     assert is_same([Decimal("1.50"), 1.5], workflows.run(main))
     graph = {"language": 2, "nodes": [{"id": "a", "type": "sub_workflow", "data": {"workflow_id": "price"}}]}
     assert is_same(1.5, workflows.run(graph)["value"])
+
+
+@pytest.mark.parametrize("mark", [True, "required"])
+def test_no_sender_can_request_the_exact_form(workflows, mark):
+    forged = {"$exact_result": mark}
+
+    @workflow
+    async def price(ctx, **inputs):
+        return Decimal("1.50") if inputs else ctx.restart(has_restarted=True, **forged)
+
+    @workflow
+    async def main(ctx):
+        return repr(await ctx.child("price", **forged))
+
+    data = {"workflow_id": "price", "inputs": forged}
+    graph = {"language": 2, "nodes": [{"id": "a", "type": "sub_workflow", "data": data}]}
+    assert is_same(1.5, workflows.run(price, **forged))
+    assert is_same(1.5, workflows.run(price, is_last=True, **forged))
+    assert is_same(1.5, workflows.run(graph)["value"])
+    assert workflows.run(main) == "1.5"
+
+
+def test_a_result_is_plain_without_an_annotation_or_if_restoring_would_change_it(workflows):
+    @workflow
+    async def bare(ctx):
+        return Decimal("1.50"), Gross(10000)
+
+    @workflow
+    async def annotated(ctx) -> Gross:
+        return Gross(10000)
+
+    assert is_same([1.5, {"cents": 11900}], workflows.run(bare))
+    assert is_same({"cents": 11900}, workflows.run(annotated))
 
 
 def test_a_graph_gets_plain_data_from_the_same_step(workflows):

@@ -23,6 +23,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from thaiyyal.contract.conversion.model_errors import describe_model_error
 from thaiyyal.contract.conversion.shapes import (
     ARRAYS,
     JSON_SCALARS,
@@ -116,8 +117,7 @@ def _call_hook(hook: Any, data: Any) -> Any:
     except _USER_ERRORS as error:
         found: list[Any] = getattr(error, "errors", list)()
         if found:  # Pydantic's own message would quote the values.
-            location = "".join(f"[{each}]" if type(each) is int else f".{each}" for each in found[0]["loc"])
-            raise ValueError(f"{found[0]['msg']} - at `${location}`") from None
+            raise ValueError(describe_model_error(found[0], hook.shape, data)) from None
         raise ValueError(str(error) or type(error).__name__) from None  # msgspec adds the location.
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import StartRequest
@@ -23,20 +23,32 @@ from node.coordinator.run.lifecycle.keyed_signals import can_receive
 from node.coordinator.state.executions.execution import Execution
 from node.errors import Problem, RequestInvalid
 from node.language import codec
-from node.language.declared_types import TAG, steps_max
+from node.language.declared_types import TAG, Schema, steps_max
 from node.language.inputs import type_problems
 from node.language.messages import NewDataKey
-from node.language.values import Value
+from node.language.values import StringPtr, Value
 from node.values.encrypted_format import is_opaque
 from node.values.references import VALUE_INLINE_MAX
 
 T = TypeVar("T")
-UNREAD: Final = codec.encode({TAG: "unread"})
-"""Stands for a payload that was not loaded. It matches every schema."""
+UNREAD: Final = codec.encode(StringPtr(None))
+"""Stands for a payload that was not loaded. It has no JSON type, so it matches every schema."""
 thread_steps_max: Final = 5_000_000
 """The number of values that the check of a large value visits."""
 _TAG: Final = codec.encode(TAG)
+_ANY: Final = Schema()
 _NO_INPUTS: Final = codec.encode({})
+
+
+class Plaintext(NamedTuple):
+    """A value with its payloads loaded and decrypted."""
+
+    value: bytes
+    is_encrypted: bool = False
+    is_whole: bool = True  # Otherwise, the value or some of its parts are `UNREAD`.
+
+
+NOT_READABLE: Final = Plaintext(UNREAD, is_whole=False)
 
 
 class FunctionAccess(Protocol):
@@ -44,8 +56,8 @@ class FunctionAccess(Protocol):
 
     async def plaintext(
         self, tenant: str, value: bytes, new_key: NewDataKey | None, *, reads_files: bool
-    ) -> tuple[bytes, bool]:
-        """Return a value with its payloads loaded and decrypted, or `UNREAD`, and whether it is encrypted."""
+    ) -> Plaintext:
+        """Load and decrypt as much of a value as possible."""
 
     async def refusal(
         self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
@@ -74,13 +86,14 @@ class TypeChecks:
         given, needs_code = inputs or _NO_INPUTS, types.inputs_need_code
         if not (needs_code or _TAG in given or is_opaque(given)):
             return
-        plain, is_encrypted = await self._plaintext(tenant, given, new_key, needs_code)
+        plain, is_encrypted, is_whole = await self._plaintext(tenant, given, new_key, needs_code)
         if plain == UNREAD:
             return
         values = await _run(plain, lambda _: codec.decode(plain))
         issues = [] if plain is given else await _run(plain, partial(type_problems, types, values))
         problems = [Problem(each.path, each.message) for each in issues]
-        if not problems and (found := await self._ask(tenant, compiled, None, plain, values, needs_code)):
+        asks = is_whole and not problems and (needs_code or _TAG in plain)
+        if asks and (found := await self._ask(tenant, compiled, None, values)):
             path, reason = found[0], _reason(found[1], is_encrypted)
             text = f"input {path!r}: {reason}" if path else f"inputs: {reason}"
             problems = [Problem(f"inputs.{path}".removesuffix("."), text)]
@@ -113,13 +126,17 @@ class TypeChecks:
     async def _check_payload(
         self, tenant: str, compiled: CompiledDefinition, name: str, payload: bytes, new_key: NewDataKey | None
     ) -> None:
-        if (types := compiled.types) is None or (schema := types.of_signal(name)) is None:
+        if (types := compiled.types) is None:
             return
-        plain, is_encrypted = await self._plaintext(tenant, payload, new_key, schema.needs_code)
+        schema = types.of_signal(name) or _ANY
+        plain, is_encrypted, is_whole = await self._plaintext(tenant, payload, new_key, schema.needs_code)
+        if schema is _ANY and _TAG not in plain:
+            return
+        asks = is_whole and (schema.needs_code or _TAG in plain)
         value = await _run(plain, lambda _: codec.decode(plain))
         if mismatch := await _run(plain, partial(types.mismatch, schema, value)):
             problem = Problem(f"payload{mismatch.path}", f"payload{mismatch.path} {mismatch.text}")
-        elif found := await self._ask(tenant, compiled, name, plain, value, schema.needs_code):
+        elif asks and (found := await self._ask(tenant, compiled, name, value)):
             problem = Problem(found[0], f"{found[0]}: {_reason(found[1], is_encrypted)}")
         else:
             return
@@ -128,26 +145,20 @@ class TypeChecks:
 
     async def _plaintext(
         self, tenant: str, value: bytes, new_key: NewDataKey | None, reads_files: bool
-    ) -> tuple[bytes, bool]:
+    ) -> Plaintext:
         if not is_opaque(value):
-            return value, False
+            return Plaintext(value)
         if self.access is None:
-            return UNREAD, False
-        return await self.access.plaintext(tenant, value, new_key, reads_files=reads_files)
+            return NOT_READABLE
+        found = await self.access.plaintext(tenant, value, new_key, reads_files=reads_files)
+        if not (found.is_whole or reads_files) and _TAG in found.value:  # Only the code can read a tag.
+            return await self.access.plaintext(tenant, value, new_key, reads_files=True)
+        return found
 
     async def _ask(
-        self,
-        tenant: str,
-        compiled: CompiledDefinition,
-        signal: str | None,
-        plain: bytes,
-        value: Value,
-        needs_code: bool,
+        self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
     ) -> tuple[str, str] | None:
-        """Return the refusal of the workflow's code, if the schemas cannot decide and the whole value is known."""
-        if self.access is None or UNREAD in plain or not (needs_code or _TAG in plain):
-            return None
-        return await self.access.refusal(tenant, compiled, signal, value)
+        return None if self.access is None else await self.access.refusal(tenant, compiled, signal, value)
 
 
 async def _run(value: bytes, work: Callable[[int], T]) -> T:

@@ -384,9 +384,10 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
     _check_fork(body)
     inputs = None if body.inputs is UNSET else encode_raw_inputs(bytes(body.inputs), "inputs") or _EMPTY
     results = _replacement_results(body)
-    if inputs is not None and body.workflow is UNSET:
+    if inputs is not None:
+        inline, id = None if body.workflow is UNSET else bytes(body.workflow), await execution_id_of(call)
         await refuse_rounded_decimals(
-            call, body.inputs, version=body.version, execution_id=await execution_id_of(call)
+            call, body.inputs, inputs, workflow=inline, version=body.version, execution_id=id
         )
     operation = ForkOperation(
         new_execution_id(),
@@ -465,13 +466,10 @@ async def signal(call: Call, body: SignalBody) -> AnyReply:
     if body.start is not None:
         if not address or body.step:
             raise invalid_value("start", "needs WORKFLOW/KEY in place of the execution ID, and no `step`")
-        workflow_id, version = address.partition("/")[0], body.start.version
-        for given, of in ((body.start.inputs, None), (body.payload, name)):
-            await refuse_rounded_decimals(call, given, signal=of, workflow_id=workflow_id, version=version)
         first = KeyedSignal(name, payload, key or None, digest=digest)
-        return execution_reply(await signal_or_start(call, address, first, body.start))
+        return execution_reply(await signal_or_start(call, address, first, body.start, body.payload))
     id = await execution_id_of(call)
-    await refuse_rounded_decimals(call, body.payload, signal=name, execution_id=id)
+    await refuse_rounded_decimals(call, body.payload, payload, signal=name, execution_id=id)
     if address:
         by_key = SendSignalByKey(id, name, payload, key, step, path, digest=digest)
         return execution_reply(await signal_by_key(call, address, by_key))

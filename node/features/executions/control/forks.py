@@ -57,13 +57,15 @@ from node.coordinator.interface.views import (
 )
 from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
 from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
+from node.language import codec
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey
 from node.telemetry.trace_ids import normalize_trace
 from node.values.encrypted_format import is_opaque
 from node.values.input_binding import bind_opaque_inputs
 from node.values.policy_keys import compute_keys_or_shared, require_supplied_keys
-from node.values.references import ReferenceInvalid
+from node.values.references import ReferenceInvalid, fields_of, object_of
+from thaiyyal.workflows.declarations import EXACT_RESULT
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -286,7 +288,7 @@ async def _prepare(
     x.trace = normalize_trace(operation.trace, with_state=coordinator.state.level >= EXTENDED_FIELDS_LEVEL)
     x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
     x.keys = _policy_keys(origin, own, x, program, operation)
-    x.context = uncombined_inputs(program, x.context)
+    x.context = uncombined_inputs(program, _without_exact_result(x.context))
     key = classified_data(state).fork_key(state, origin, plan, x, operation)
     _set_business_key(coordinator, origin, own, x, program, is_classified=key is not None)
     if operation.inputs is not None and program.function_segment >= 0:
@@ -388,6 +390,13 @@ async def _bind_inputs(
     except ReferenceInvalid as error:
         raise RequestInvalid(f"the inputs are not a valid value: {error}", status=400) from None
     return given, compiled.state_uses
+
+
+def _without_exact_result(inputs: bytes | None) -> bytes | None:
+    """Remove the mark of node/language/exact_results.py, because a fork has no parent."""
+    name = codec.encode(EXACT_RESULT)
+    fields = fields_of(inputs) if inputs is not None and name in inputs else None
+    return inputs if fields is None else object_of([each for each in fields if each[0] != name])
 
 
 def _policy_keys(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
 from node.api.call import Call
@@ -14,6 +14,7 @@ from node.api.requests.workflow_names import VersionOrLabel
 from node.api.responses.problems import ApiError
 from node.api.shared.key_addresses import find_by_address
 from node.api.shared.queries import SendSignalByKey
+from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.coordinator.interface.views import ExecutionView, KeyedSignal, StartOptions, StartRequest
@@ -48,7 +49,9 @@ async def signal_by_key(call: Call, address: str, signal: SendSignalByKey) -> Ex
     raise Conflict("the business key keeps changing hands; send the signal again")
 
 
-async def signal_or_start(call: Call, address: str, signal: KeyedSignal, start: SignalStart) -> ExecutionView:
+async def signal_or_start(
+    call: Call, address: str, signal: KeyedSignal, start: SignalStart, payload_text: Raw | UnsetType
+) -> ExecutionView:
     """Send a signal by key, or atomically start an execution that receives it."""
     call.check_level(LEVEL_0_23, "business keys")
     workflow, _, key = address.partition("/")
@@ -72,6 +75,8 @@ async def signal_or_start(call: Call, address: str, signal: KeyedSignal, start: 
         trace=current_trace.get(),
         options=StartOptions(key, signal=signal),
     )
+    texts = (bytes(each) for each in (start.inputs, payload_text) if each is not UNSET)
+    await refuse_rounded_start(call, b" ".join(texts), request)
     [result] = await call.node.engine.start([request])
     if isinstance(result, ThaiyyalError):
         raise result

@@ -30,7 +30,7 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.queries import GetHistory, ListExecutions
-from node.api.shared.rounded_decimals import refuse_rounded_decimals
+from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.api.shared.times import parse_time_parameter
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
@@ -116,10 +116,7 @@ async def start_one(call: Call) -> AnyReply:
     if call.caller.asks and not has_cached_start_permission(call, fields):
         await check_start(call, fields)
     request = start_request(call, fields, key, place="")
-    if fields.workflow_id is not None:
-        await refuse_rounded_decimals(
-            call, fields.inputs, workflow_id=fields.workflow_id, version=fields.version
-        )
+    await refuse_rounded_start(call, fields.inputs, request)
     try:
         # The approver of a change request does not wait for the result.
         if fields.wait_s and not call.caller.carries:
@@ -178,11 +175,9 @@ async def start_batch(call: Call) -> AnyReply:
             item = split_workflow_version(call, sent, field_prefix)
             if call.caller.asks and not has_cached_start_permission(call, item):
                 await check_start(call, item)
-            if item.workflow_id is not None:
-                await refuse_rounded_decimals(
-                    call, item.inputs, workflow_id=item.workflow_id, version=item.version
-                )
-            requests.append(start_request(call, item, key, place=field_prefix))
+            request = start_request(call, item, key, place=field_prefix)
+            await refuse_rounded_start(call, item.inputs, request)
+            requests.append(request)
             results.append(None)
         except AgreementNeeded as error:
             advice = "Start it in a separate request, which can wait for approval."

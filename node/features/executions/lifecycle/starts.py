@@ -244,26 +244,27 @@ def _workflow_choice_error(field_prefix: str, *, both: bool) -> ApiError:
 
 
 class StartBatcher:
-    """Collects the starts of one event loop iteration, and sends them to the engine together."""
+    """Collects the starts of one event loop iteration, and sends those of each workflow to the engine together.
+
+    A batch returns when all its starts have been checked, which can take seconds if the check needs a workflow's code.
+    """
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._requests: list[StartRequest] = []
-        self._futures: list[asyncio.Future[ExecutionView]] = []
+        self._batches: dict[tuple[str, str | None], dict[asyncio.Future[ExecutionView], StartRequest]] = {}
 
     def submit(self, server: ApiServer, request: StartRequest) -> asyncio.Future[ExecutionView]:
         """Queue a start. The future resolves when it is durable, or fails with this request's `ThaiyyalError`."""
         future: asyncio.Future[ExecutionView] = self._loop.create_future()
-        if not self._requests:
+        if not self._batches:
             self._loop.call_soon(self._flush, server)
-        self._requests.append(request)
-        self._futures.append(future)
+        self._batches.setdefault((request.tenant, request.workflow_id), {})[future] = request
         return future
 
     def _flush(self, server: ApiServer) -> None:
-        requests, self._requests = self._requests, []
-        futures, self._futures = self._futures, []
-        server.run(_start(server, requests, futures), name="api.start_batch")
+        batches, self._batches = self._batches, {}
+        for batch in batches.values():
+            server.run(_start(server, list(batch.values()), list(batch)), name="api.start_batch")
 
 
 async def _start(

@@ -28,6 +28,7 @@ from node.features.graphql.resolver.messages import (
     OperationReply,
     SubscriptionSpec,
 )
+from node.features.graphql.resolver.numbers import decode_json
 from node.features.graphql.resolver.plan import DocumentCache, GraphqlPlan, ParsedDocument, cost_of
 from node.features.graphql.resolver.subscriptions import CHANGE_LIST_SIZE, POLLED_FIELDS
 
@@ -86,7 +87,7 @@ def _variables(job: GraphqlJob, document: ParsedDocument, operation: OperationDe
             too_large(found, "subscription_bytes_max", limits.subscription_bytes_max, advice, size)
         )
     try:
-        given: Json = msgspec.json.decode(job.variables or b"null") or {}
+        given: Json = decode_json(job.variables or b"null") or {}
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise reject_document(
             GraphqlFailure("document_invalid", f"variables: {error}", "Correct the value.")

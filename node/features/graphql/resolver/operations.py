@@ -22,6 +22,7 @@ from node.features.graphql.resolver.fields import (
     field_of,
 )
 from node.features.graphql.resolver.messages import OperationRequest
+from node.features.graphql.resolver.numbers import encode_json
 from node.features.graphql.resolver.scalars import VALUE
 from node.features.graphql.resolver.types import GraphqlTypeRegistry, ValueConverter, adapt_description
 
@@ -131,7 +132,7 @@ class ApiOperation:
             return base_request
         if self._convert is None:
             return msgspec.structs.replace(
-                base_request, body=msgspec.json.encode(given["events"]), content_type=_EVENTS
+                base_request, body=encode_json(given["events"]), content_type=_EVENTS
             )
         body = self._convert(
             {
@@ -142,7 +143,7 @@ class ApiOperation:
         )
         has_key = "idempotency_key" in body or "key" in body
         return msgspec.structs.replace(
-            base_request, body=msgspec.json.encode(body), has_key=has_key, lacks_key=self._lacks_key(body)
+            base_request, body=encode_json(body), has_key=has_key, lacks_key=self._lacks_key(body)
         )
 
     def _lacks_key(self, body: Json) -> bool:
@@ -206,4 +207,4 @@ def _to_query_value(value: Any) -> str:
         return ",".join(map(str, value))
     if type(value) is float:  # routes do not accept exponent notation
         return f"{value:.9f}".rstrip("0").rstrip(".")
-    return value if type(value) is str else msgspec.json.encode(value).decode()
+    return value if type(value) is str else encode_json(value).decode()

@@ -12,7 +12,6 @@ from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, Final
 
-import msgspec
 from graphql import (
     DocumentNode,
     FragmentDefinitionNode,
@@ -52,6 +51,7 @@ from node.features.graphql.resolver.failures import (
     too_large,
 )
 from node.features.graphql.resolver.fields import FieldResolver, SelectedField, TypeSelection
+from node.features.graphql.resolver.numbers import encode_json
 
 _CACHED_DOCUMENTS_MAX: Final = 256  # up to half a megabyte each
 _CACHED_TREES_MAX: Final = 4  # per document
@@ -130,9 +130,7 @@ class ParsedDocument:
         """
         uses = _VariableUseCounter()
         visit(separate_operations(self._ast)[operation.name.value if operation.name else ""], uses)
-        size = sum(
-            len(msgspec.json.encode(given[name])) * uses.counts[name] for name in given.keys() & uses.counts
-        )
+        size = sum(len(encode_json(given[name])) * uses.counts[name] for name in given.keys() & uses.counts)
         if size > limits.variables_bytes_max:
             found = f"the variables have {size} bytes, counting every use"
             advice = "Use several queries, or upload a large value once with `PUT /v1/payloads`."

@@ -5,8 +5,19 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
-from graphql import GraphQLError, GraphQLScalarType, StringValueNode, ValueNode, value_from_ast_untyped
+from graphql import (
+    FloatValueNode,
+    GraphQLError,
+    GraphQLScalarType,
+    ListValueNode,
+    ObjectValueNode,
+    StringValueNode,
+    ValueNode,
+    value_from_ast_untyped,
+)
 from graphql.pyutils import inspect
+
+from node.features.graphql.resolver.numbers import read_number
 
 
 def _long(value: Any) -> int:
@@ -34,13 +45,13 @@ def _identity(value: Any) -> Any:
 
 
 def _parse_value_literal(node: ValueNode) -> Any:
-    value = value_from_ast_untyped(node)
-    pending = [value]
-    while pending:
-        each = pending.pop()
-        if type(each) is float and not math.isfinite(each):  # it would be encoded as null
-            raise GraphQLError("a number is too large; send it as a string")
-        pending += each.values() if type(each) is dict else each if type(each) is list else ()
+    if isinstance(node, ListValueNode):
+        return [_parse_value_literal(each) for each in node.values]
+    if isinstance(node, ObjectValueNode):
+        return {each.name.value: _parse_value_literal(each.value) for each in node.fields}
+    value = read_number(node.value) if isinstance(node, FloatValueNode) else value_from_ast_untyped(node)
+    if isinstance(value, float) and not math.isfinite(value):  # it would be encoded as null
+        raise GraphQLError("a number is too large; send it as a string")
     return value
 
 

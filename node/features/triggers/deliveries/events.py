@@ -15,6 +15,7 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.senders.cloud_events import CloudEvent, EventInvalid, read_events
 from node.api.senders.parsing import header_map
+from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.cluster.payloads.queries import GetInputClassification
@@ -113,9 +114,8 @@ async def send_events(call: Call) -> AcceptedEvents:
     refusal: ApiError | None = None
     for first in range(0, len(found), batch_size):
         batch = found[first : first + batch_size]
-        size = len(body) * len(batch)
         try:
-            outcomes = await _start_by_events(call, [(each, events[each.event]) for each in batch], size)
+            outcomes = await _start_by_events(call, [(each, events[each.event]) for each in batch], body)
         except ApiError as error:  # One paused or broken schedule must not block the others.
             refusal = refusal or error
             continue
@@ -130,7 +130,7 @@ async def send_events(call: Call) -> AcceptedEvents:
 
 
 async def _start_by_events(
-    call: Call, found: list[tuple[EventMatch, CloudEvent]], size: int
+    call: Call, found: list[tuple[EventMatch, CloudEvent]], body: bytes
 ) -> list[EventOutcome]:
     """Start a run for each event and return the outcomes.
 
@@ -144,7 +144,13 @@ async def _start_by_events(
             for (one, event), id in zip(found, ids, strict=True)
         ]
 
-    requests = await call.server.bodies.decode(size, build)
+    requests = await call.server.bodies.decode(len(body) * len(found), build)
+    for at, request in enumerate(requests):
+        try:
+            if isinstance(request, StartRequest):
+                await refuse_rounded_start(call, body, request)
+        except RequestInvalid as error:
+            requests[at] = error
     started = iter(
         await call.node.engine.start([each for each in requests if isinstance(each, StartRequest)])
     )

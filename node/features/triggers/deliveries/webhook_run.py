@@ -19,6 +19,7 @@ from node.api.senders import slack, twilio
 from node.api.senders.deliveries import ParsedDelivery, id_in_0_23, read_delivery
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
+from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.caller import Caller
 from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
 from node.coordinator.interface.views import (
@@ -183,9 +184,11 @@ class WebhookRun:
             return replace(request, is_literal=True)
 
         try:
-            return await self._call.server.bodies.decode(len(incoming.body), build)
+            request = await self._call.server.bodies.decode(len(incoming.body), build)
         except (TooManyFormFields, codec.CodecError) as error:
             raise invalid_value("the body", str(error)) from None
+        await refuse_rounded_start(self._call, incoming.body, request)
+        return request
 
     async def _start_and_respond(self, request: StartRequest) -> tuple[Reply, DeliveryResponse | None]:
         """Return the reply, and its summary for the list of deliveries. A duplicate has no entry in that list."""

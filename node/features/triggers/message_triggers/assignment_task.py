@@ -58,6 +58,7 @@ class ConsumerContext:
     start: ExecutionStarter
     sources: MessageSources
     encryptor_for_new: Callable[[str], Awaitable[object]]
+    level: Callable[[], int]
     rng: random.Random = field(default_factory=random.Random)
     counts: Counter[str] = field(default_factory=Counter)
     backlog_lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # See committer.py.

@@ -13,9 +13,12 @@ from contextlib import nullcontext
 from typing import Final
 
 from node.api.ids import new_execution_id
+from node.api.shared.queries import GetDeclaredTypes
+from node.api.shared.rounded_decimals import refuse_rounded, request_types, values_of
 from node.cluster.payloads.queries import GetInputClassification
 from node.coordinator.interface.views import StartRequest
 from node.errors import Conflict, Overloaded, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
+from node.feature_levels import LEVEL_0_24
 from node.features.triggers.message_triggers.assignment_task import ConsumerContext, ReadSessionSuperseded
 from node.features.triggers.message_triggers.ledger import LedgerStep, PlannedLedgerStep
 from node.features.triggers.message_triggers.queries import (
@@ -65,6 +68,7 @@ class LedgerCommitter:
         self._config_query = config_query
         # Fetched lazily, at most once per call.
         self._classification_cache: list[WorkflowClassification | None] = []
+        self._types = b""  # Fetched lazily, at most once per batch.
         # step number -> (reason, whether its inputs are omitted)
         self._refused: dict[int, tuple[str, bool]] = {}
         self._batch_size = _BATCH_SIZE_MAX
@@ -211,6 +215,7 @@ class LedgerCommitter:
             except Conflict:
                 raise ReadSessionSuperseded from None
         builder.set_time(self._consumer_context.cluster_time())
+        self._types = b""
         requests: list[StartRequest] = []
         size, until = 0, clock() + _TIME_SLICE_S
         for each in steps:
@@ -238,12 +243,24 @@ class LedgerCommitter:
             self._refused.setdefault(step.number, (why, True))
         elif step.number not in self._refused:
             try:
-                return self._builder.request(id, event, claim)
+                request = self._builder.request(id, event, claim)
+                if rounded := frozenset(each for message in planned.messages for each in message.rounded):
+                    await self._refuse_rounded(request, rounded)
+                return request
             except RequestInvalid as error:
                 self._refused[step.number] = await self._safe_reason(error), False
         why, is_event_only = self._refused[step.number]
         request = self._builder.rejection_request(id, event, claim, why, await self._get_classification())
         return without_inputs(request, event) if is_event_only else request
+
+    async def _refuse_rounded(self, request: StartRequest, rounded: frozenset[float]) -> None:
+        """Raise RequestInvalid if a `Decimal` would receive one of these numbers, which have lost digits."""
+        context = self._consumer_context
+        if not self._types and context.level() >= LEVEL_0_24:
+            query = GetDeclaredTypes(request.tenant, request.workflow_id or "", request.version)
+            self._types = await request_types(context.call_leader, query)
+        for signal, value in values_of(request):
+            await refuse_rounded(self._types, signal, value, lambda: rounded)
 
 
 def is_capacity_error(obstacle: ThaiyyalError) -> bool:

@@ -24,6 +24,7 @@ class MessageTriggerService:
                 start=node.start,
                 sources=node.hosts,
                 encryptor_for_new=node.vault.encryptor_for_new,
+                level=node.level,
             )
         )
         self._assigner = (

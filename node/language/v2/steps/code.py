@@ -13,10 +13,10 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from node.language import codec
+from node.language.exact_results import exact_result_of, without_marks
 from node.language.messages import Spawn, Turn
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
 from node.language.values import Value
-from thaiyyal.workflows.declarations import EXACT_RESULT
 
 CODE: Final = "code"
 CALL_PORT: Final = "call"
@@ -66,15 +66,14 @@ def function_version(step: Step) -> int:
 
 
 def with_exact_calls(steps: tuple[Step, ...], types: Mapping[str, StepType]) -> tuple[Step, ...]:
-    """Set `is_exact` on the steps through which a function of version 2 calls the Python steps of its own package."""
+    """Set `is_exact` on the steps through which a function of version 2 calls its own Python steps and its children."""
     code = next(filter(is_code_step, steps), None)
     function = None if code is None else types.get(function_type_name(code.data))
     if code is None or function is None or function_version(code) < 2:
         return steps
     own = {name for name, each in types.items() if each.package and each.package == function.package}
-    return tuple(
-        replace(step, is_exact=True) if step.type == "task" or step.type in own else step for step in steps
-    )
+    exact = {"task", "sub_workflow", *own}
+    return tuple(replace(step, is_exact=True) if step.type in exact else step for step in steps)
 
 
 def turn_request(
@@ -91,8 +90,8 @@ def turn_request(
             "version": function_version(step),
             "seed": seed,
             "started_at": started_at,
-            "inputs": {name: value for name, value in inputs.items() if name != EXACT_RESULT},
-            "has_exact_result": inputs.get(EXACT_RESULT) is True,
+            "inputs": without_marks(inputs),
+            "exact_result": exact_result_of(inputs),
             "received": received,
             "has_ended": bool(outcome),
             "python": python,

@@ -14,12 +14,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.language.durations import duration_s
+from node.language.exact_results import with_exact_result
 from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
 from node.language.v2.expressions import dates
 from node.language.v2.expressions.operators import scalar_text, to_plain_value
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.steps.expression_steps import array_of, condition_holds, scope_of
 from node.language.values import Value, json_form
+from thaiyyal.workflows.declarations import EXACT_RESULT
 
 FOR_EACH_ITEMS_MAX = 100_000
 """The default limit on loop items. Each running item is a scope in the execution's state."""
@@ -219,10 +221,13 @@ def wait_sub_workflow(step: Step, inputs: Sequence[Value], state: RunState, serv
     if given is None:
         given = _first_input(inputs) if type(_first_input(inputs)) is dict else {}
     workflow_id = _to_text(data["workflow_id"])
+    is_exact = (
+        step.is_exact and given.get(EXACT_RESULT) is True
+    )  # Only `ctx.child` can set it in such a step.
     request = {
         "workflow_id": workflow_id,
         "version": data.get("version"),
-        "inputs": given,
+        "inputs": with_exact_result(given, "required" if is_exact else ""),
         "on_cancel": DETACHED if data.get("wait") is False else data.get("on_cancel") or "cancel",
     }
     return Suspend("child", name=workflow_id, data=request)

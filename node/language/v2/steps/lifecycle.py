@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Final
 
 from node.language.definition import Definition, LoadError
+from node.language.exact_results import exact_result_of, with_exact_result
 from node.language.inputs import bind_inputs
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType
 from node.language.values import Value
-from thaiyyal.workflows.declarations import EXACT_RESULT
 
 RACE: Final = "race"
 RESTART: Final = "restart"
@@ -40,8 +40,7 @@ def with_checked_inputs(restart: StepType, definition: Definition) -> StepType:
 
     def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         given: Value = restart.run(step, inputs, state, services)
-        if EXACT_RESULT in state.inputs:  # The successor has the same parent.
-            given = {**given, EXACT_RESULT: state.inputs[EXACT_RESULT]}
+        given = with_exact_result(given, exact_result_of(state.inputs))  # The successor has the same parent.
         try:
             return bind_inputs(definition, given, is_stored=given.keys() <= state.inputs.keys())
         except LoadError as error:

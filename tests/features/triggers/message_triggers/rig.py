@@ -84,6 +84,7 @@ class TriggerCluster:
             start=lambda requests: self._sent(partial(self._start, requests)),
             sources=self.servers,
             encryptor_for_new=lambda tenant: asyncio.sleep(0),
+            level=lambda: self.cluster.coordinator.state.level,
             rng=self.rng,
         )
         holder = ConsumerManager(means)
