@@ -54,7 +54,7 @@ class GatheringFuture(asyncio.tasks._GatheringFuture, _ReportingFuture):  # type
     """Replaces the future that `asyncio.gather` returns, which the loop does not create."""
 
     def __init__(self, children: list[asyncio.Future[Any]], *, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(children, loop=loop)
+        super().__init__(children, loop=loop)  # type: ignore[misc,arg-type]
         for child in children:
             if isinstance(child, WorkflowTask | _ReportingFuture):
                 child.is_gathered = True
