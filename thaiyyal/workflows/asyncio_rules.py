@@ -136,7 +136,7 @@ class _TaskType(type):
             return super().__call__(*args, **options)
         if _rules() != CURRENT:
             return _ORIGINAL["Task"](*args, **options)
-        return (options.pop("loop", None) or _running_loop()).create_task(*args, **options)
+        return (options.pop("loop", None) or asyncio.get_running_loop()).create_task(*args, **options)
 
     def __instancecheck__(cls, instance: Any) -> bool:
         return isinstance(instance, _ORIGINAL["Task"]) if cls is Task else super().__instancecheck__(instance)
