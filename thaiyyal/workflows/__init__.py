@@ -36,6 +36,7 @@ Tasks and timers:
     task_supervisor.py    handles the exceptions of tasks that nothing awaits
     task_activity.py      reports the tasks that the function's end cuts off
     task_lines.py         finds the loops and the discarded tasks in the source
+    task_handles.py       finds the tasks that no code can await
     held_signals.py       tracks the signals that tasks have taken, and that no code has read
     gathered_calls.py     cancels the finished calls of a cancelled `gather`
 
