@@ -105,8 +105,8 @@ def refusal_of(declared: DeclaredWorkflow, signal: str | None, value: Any) -> tu
     for name, shape in named.items():
         if name in value and (found := _refusal(value[name], shape, name)):
             return found
-    for name in value if others is not None else ():
-        if name not in named and name != BATCH and (found := _refusal(value[name], others, "[...]")):
+    for name, each in value.items():
+        if others and name not in named and name != BATCH and (found := _refusal(each, others, "[...]")):
             return found
     if start is not None and BATCH not in value and (found := _refusal(value, start, _ROOT)):
         return found[0].removeprefix(_ROOT).removeprefix("."), found[1]

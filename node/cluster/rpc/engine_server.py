@@ -1,15 +1,16 @@
 """The leader's side of request forwarding. `forwarding.py` explains the protocol.
 
 Every node with a replica registers this server, which responds only while the node leads. Starts that arrive in one
-event loop iteration are batched into one coordinator call. That call runs in the server's own task, so a broken
-connection cancels the wait but never the start.
+event loop iteration are batched into one coordinator call for each workflow, because the check of a code workflow's
+inputs can delay a call. That call runs in the server's own task, so a broken connection cancels the wait but never the
+start.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -109,7 +110,7 @@ class EngineServer:
         self._commands: Deduplicator[bytes | ThaiyyalError] = Deduplicator(
             keep_s=settings.keep_s, kept_max=settings.kept_max // 20, clock=self._loop.time
         )
-        self._batch: list[StartRequest] = []
+        self._batches: dict[Hashable, list[StartRequest]] = {}
         self._batch_term = 0
         self._tasks: dict[asyncio.Task[None], tuple[int, Callable[[], None]]] = {}
         """Maps each task to the term in which it may take effect, and a callback for when it ends in any way."""
@@ -217,13 +218,16 @@ class EngineServer:
             return wire.encode([wire.StartResponse(None, wire.to_wire(error))] * len(call.requests))
         try:
             deadline = self._loop.time() + call.wait_s
-            outcomes = [self._begin(request, call) for request in call.requests]
+            workflows = frozenset([(request.tenant, request.workflow_id) for request in call.requests])
+            outcomes = [self._begin(request, call, workflows) for request in call.requests]
             answers = [await self._start_response(await future, call, deadline) for future in outcomes]
             return wire.encode(answers)
         finally:
             leave()
 
-    def _begin(self, request: StartRequest, call: wire.StartCall) -> asyncio.Future[_StartOutcome]:
+    def _begin(
+        self, request: StartRequest, call: wire.StartCall, batch: Hashable
+    ) -> asyncio.Future[_StartOutcome]:
         key = request.execution_id
         known = self._starts.join(key)
         if known is not None:
@@ -235,24 +239,23 @@ class EngineServer:
         elif request.workflow is not None and len(request.workflow) > self._settings.batch_workflow_bytes_max:
             self._spawn_start(self._start_all([request]), [request], call.term)
         else:
-            if self._batch and self._batch_term != call.term:
+            if self._batches and self._batch_term != call.term:
                 self._flush()
-            if not self._batch:
+            if not self._batches:
                 self._loop.call_soon(self._flush)
-            self._batch.append(request)
+            self._batches.setdefault(batch, []).append(request)
             self._batch_term = call.term
         return future
 
     def _flush(self) -> None:
-        batch, self._batch = self._batch, []
-        if not batch:
-            return  # already flushed
-        if self._batch_term == self._watch.term:
-            self._spawn_start(self._start_all(batch), batch, self._batch_term)
-            return
-        gone = NotLeader(f"term {self._batch_term} has ended; the request was not accepted")
-        for request in batch:
-            self._starts.forget(request.execution_id, _StartOutcome(error=gone))
+        batches, self._batches = self._batches, {}
+        for batch in batches.values():
+            if self._batch_term == self._watch.term:
+                self._spawn_start(self._start_all(batch), batch, self._batch_term)
+                continue
+            gone = NotLeader(f"term {self._batch_term} has ended; the request was not accepted")
+            for request in batch:
+                self._starts.forget(request.execution_id, _StartOutcome(error=gone))
 
     def _spawn_start(self, work: Coroutine[Any, Any, None], requests: list[StartRequest], term: int) -> None:
         def after() -> None:

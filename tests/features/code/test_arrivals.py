@@ -1,6 +1,7 @@
 """Starts and signals that do not have their declared types: refused by a node, or else set aside by the function."""
 
 import json
+import re
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -15,10 +16,10 @@ from tests.waiting import eventually
 from thaiyyal.workflows.errors import WorkflowInvalid
 
 SHOP = """
-    import asyncio
+    import asyncio, json, logging, os
     from dataclasses import dataclass
     from decimal import Decimal
-    from thaiyyal import step_type, workflow
+    from thaiyyal import Event, step_type, trigger, workflow
 
     @dataclass
     class Line:
@@ -31,6 +32,10 @@ SHOP = """
         count: int
 
         def __post_init__(self):
+            if self.count == -77:
+                print("checking stock", self.count, flush=True)
+                logging.warning("checking stock %s", self.count)
+                os.write(2, b"checking stock directly\\n")
             if self.count < 0:
                 raise RuntimeError(f"{self.count} is negative")
 
@@ -57,6 +62,25 @@ SHOP = """
     async def amount(ctx, amount: Decimal = 5, line: Line | None = None):
         return str(amount)
 
+    @workflow
+    async def untyped(ctx, **inputs):
+        await ctx.signal("any")
+
+    @workflow
+    async def price(ctx):
+        await ctx.signal("go")
+        return Decimal("1.50")
+
+    @workflow
+    async def parent(ctx):
+        return repr(await ctx.child(price))
+
+    @trigger("shop.texts")
+    async def texts(*, texts: list[str], position: str | None):
+        for at in range(int(position or 0), len(texts)):
+            yield Event(json.loads(texts[at]), position=str(at + 1), json_text=texts[at].encode())
+        await asyncio.Event().wait()
+
     @workflow(policy={"batch": {"size": 3, "wait": "1h"}})
     async def add_up(ctx, count: int, batch: list[Stock]):
         return [count, sum(each.count for each in batch)]
@@ -81,10 +105,10 @@ def node(request, tmp_path_factory):
         yield node
 
 
-def post(node, path, body):
+def post(node, path, body, kind="application/json"):
     """Send a body, in which each string `#NUMBER#` is a number, and return the status and the response."""
-    data = json.dumps(body).replace('"#', "").replace('#"', "").encode()
-    request = Request(node.address + path, data, {"Content-Type": "application/json", **node.headers})
+    data = re.sub(r'"#([^"#]+)#"', r"\1", json.dumps(body)).encode()
+    request = Request(node.address + path, data, {"Content-Type": kind, **node.headers})
     try:
         with urlopen(request, timeout=60) as response:
             return response.status, json.loads(response.read() or "{}")
@@ -194,6 +218,110 @@ def test_a_decimal_has_all_its_digits_or_is_refused(node, number):
         ran = node.cli(*command)
         assert ran.returncode != 0
         assert "price" in ran.stderr
+
+
+ROUNDED = "1.000000000000000001"
+
+
+def test_a_rounded_decimal_is_refused_in_graphql_files_inline_definitions_and_long_requests(node, tmp_path):
+    line, long = {"count": 1, "price": f"#{ROUNDED}#"}, {"note": "x" * 20_000}
+    with node.client() as client:
+        inline = client.get_workflow("amount").payload
+    for body in (
+        {"workflow": inline, "inputs": {"line": line}},
+        {"workflow_id": "amount", "inputs": {"line": line | long}},
+    ):
+        assert refused(node, "/v1/executions", body) == "inputs.line.price"
+    keyed = {"payload": line, "start": {"inputs": {"line": LINE}}}
+    assert refused(node, "/v1/executions/double%2Fr/signals/line", keyed) == "payload.price"
+    mutation = 'mutation%s{ startExecution(workflowId: "amount", inputs: %s, waitS: 30.00000000000000){ finalOutput }}'
+    for number, expected in (
+        (ROUNDED, "as a string"),
+        ("1.500000000000000000", '"1.5"'),
+        ("true", "not boolean"),
+    ):
+        for body in (
+            {"query": mutation % ("", f"{{amount: {number}}}")},
+            {"query": mutation % ("($i: Value)", "$i"), "variables": {"i": {"amount": f"#{number}#"}}},
+        ):
+            assert expected in json.dumps(post(node, "/v1/graphql", body))
+    (file := tmp_path / "inputs.json").write_text(f'{{"amount": {ROUNDED}}}')
+    assert "as a string" in node.cli("run", "--id", "amount", "-i", f"@{file}").stderr
+
+
+def test_triggers_refuse_a_rounded_decimal_and_a_bad_input(node):
+    def put(name, when, inputs):
+        return node.request(
+            "PUT", f"/v1/schedules/{name}", {"workflow": "amount", "when": when, "inputs": inputs}
+        )
+
+    hook = {"workflow": "amount", "inputs": {"amount": "{{ request.body.total }}"}}
+    url = node.request("PUT", "/v1/webhooks/totals", hook)["url"]
+    path = url[url.index("/v1/") :]
+    assert refused(node, path, {"total": f"#{ROUNDED}#"}) == "inputs.amount"
+    assert post(node, path, {"total": 2, "ratio": f"#{ROUNDED}#"})[0] == 202
+
+    put("events", {"event": "paid"}, {"amount": "{{ schedule.event.data }}"})
+    event = {"specversion": "1.0", "id": "1", "source": "s", "type": "paid", "data": f"#{ROUNDED}#"}
+    assert "as a string" in json.dumps(post(node, "/v1/events", event, "application/cloudevents+json"))
+
+    with pytest.raises(HTTPError, match="422"):
+        node.request(
+            "PUT", "/v1/schedules/s", {"workflow": "double", "when": {"every": "1h"}, "inputs": {"line": {}}}
+        )
+    stock = {"line": LINE, "stock": {"count": -1}}
+    node.request("PUT", "/v1/schedules/s", {"workflow": "double", "when": {"every": "1h"}, "inputs": stock})
+    assert refused(node, "/v1/schedules/s/run", {}) == "inputs.stock"
+
+    texts = [ROUNDED, "true", "2.5"]
+    put("texts", {"shop.texts": {"texts": texts}}, {"amount": "{{ schedule.event }}"})
+
+    def last_run():
+        schedule = node.request("GET", "/v1/schedules/texts")
+        return schedule["trigger"]["messages"] == 3 and schedule
+
+    schedule = eventually(last_run, what="three messages")
+    wrong, rounded = (each["reason"] for each in schedule["trigger"]["last_refused"])
+    assert (wrong[-11:], rounded[-11:]) == ("not boolean", "as a string")
+    assert result(node, schedule["last_run"]["execution_id"]) == "2.5"
+
+
+def test_only_a_parent_function_gets_the_exact_form(node):
+    def finish(id):
+        post(node, f"/v1/executions/{id}/signals/go", {})
+        return result(node, id)
+
+    parent = start(node, "parent")
+    listing = "/v1/executions?workflow=price"
+    child = eventually(lambda: node.request("GET", listing)["executions"], what="the child")[0]["id"]
+    assert (finish(child), result(node, parent)) == (
+        {"$python": "Decimal", "value": "1.50"},
+        "Decimal('1.50')",
+    )
+    for mark in (True, "required"):
+        forged = {"$exact_result": mark}
+        assert finish(start(node, "price", **forged)) == 1.5
+        for more in ({}, {"inputs": forged}):
+            fork = node.request("POST", f"/v1/executions/{child}/fork", {"from_step": "price", **more})
+            assert finish(fork["id"]) == 1.5
+
+
+@pytest.mark.parametrize("tag", ["unread", "Decimal"])
+def test_a_tag_from_outside_is_judged_by_the_code(node, tag):
+    tagged, file = {"$python": tag, "value": "x"}, {"$bytes": "eHh4" * 40_000}
+    for more in ({}, {"file": file}):
+        body = {"workflow_id": "double", "inputs": {"line": {"count": tagged}, **more}}
+        assert refused(node, "/v1/executions", body).startswith("inputs.line")
+    if tag == "Decimal":
+        assert refused(node, "/v1/executions", {"workflow_id": "untyped", "inputs": {"a": tagged}})
+        assert refused(node, f"/v1/executions/{start(node, 'untyped')}/signals/any", {"payload": tagged})
+
+
+def test_the_output_of_a_validator_is_not_logged(node, caplog):
+    caplog.set_level("INFO")
+    body = {"workflow_id": "double", "inputs": {"line": LINE, "stock": {"count": -77}}}
+    assert refused(node, "/v1/executions", body) == "inputs.stock"
+    assert "checking stock" not in caplog.text
 
 
 def test_a_decimal_can_be_a_number_or_a_string(node):

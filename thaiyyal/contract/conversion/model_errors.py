@@ -32,7 +32,7 @@ def describe_model_error(error: Mapping[str, Any], shape: Shape, data: Any) -> s
 @cache
 def _field_names(root: Shape) -> frozenset[str]:
     """Return the names and aliases of the fields of all records in a shape."""
-    pending, seen, names = [root], set(), set()
+    pending, seen, names = [root], set[Shape](), set[str]()
     for shape in pending:
         if shape not in seen and len(seen) < _SHAPES_MAX:
             seen.add(shape)
