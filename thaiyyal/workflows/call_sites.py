@@ -122,9 +122,6 @@ class CallSites:
         if not isinstance(node.func, ast.Attribute) or node.func.attr not in _METHODS:
             return
         for policy in (policies := self._policies_of(source, node.func.value)):
-            if node.func.attr not in ("undo", "restart") and node in source.statements:
-                text = f"ctx.{node.func.attr}() does nothing unless it is awaited; put `await` before it"
-                raise WorkflowInvalid(text, source.file, node.lineno)
             for found in (possible := list(self._sites_of(source, node, node.func.attr, policy))):
                 if "undo" in policy:
                     found.variant = _undo_variant(source, node, found)
@@ -133,6 +130,10 @@ class CallSites:
                     site.certain_at = site.certain_at or (source.file, node.lineno)
                 for line in range(node.lineno, (node.end_lineno or node.lineno) + 1):
                     self.by_line.setdefault((source.file, line), []).append(site)
+
+    def is_context_call(self, source: FunctionSource, node: ast.Call) -> bool:
+        """Return whether a call is that of a method of a workflow context."""
+        return isinstance(node.func, ast.Attribute) and bool(self._policies_of(source, node.func.value))
 
     def _add(self, site: CallSite, location: str) -> CallSite:
         # Unlike ==, repr distinguishes True from 1.

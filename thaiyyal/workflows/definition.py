@@ -15,6 +15,7 @@ from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.sources import source_text
 from thaiyyal.workflows.undo_policies import compensation_data, problem_of_signatures, write_data
+from thaiyyal.workflows.unused_results import check_awaits
 
 source_chars_max: Final = 256 * 1024
 """The maximum length of the source files that a definition includes for display. Further files are left out."""
@@ -31,6 +32,7 @@ _FORMATS: Final = {"date": "date", "date-time": "datetime"}
 def definition_of(declared: DeclaredWorkflow) -> Json:
     """Return the workflow's definition, without the pin of its package. Raises `WorkflowInvalid`."""
     sites, inputs = call_sites_of(declared), _inputs(declared)
+    check_awaits(sites)
     check_annotations(declared, sites)
     name, classes, unused = declared.name, declared.classes, set(declared.classes) - inputs.keys()
     nodes: list[Json] = [

@@ -27,6 +27,15 @@ class CallFailed(StepFailed):
         """The position of the failure in the history. A retry of the execution continues from there."""
 
 
+class MissingAwait(StepFailed):
+    """The failure of a function that has not awaited its call of `name` at `location`."""
+
+    def __init__(self, name: str, location: str = "") -> None:
+        text = f"{name}() does nothing unless it is awaited; put `await` before it"
+        super().__init__(text, code="function_failed", retryable=False)
+        self.location = location
+
+
 class NondeterminismError(RuntimeError):
     """Raised if a workflow function uses something that would differ in a replay, such as the clock or the network."""
 

@@ -249,6 +249,8 @@ class WorkflowLoop(asyncio.AbstractEventLoop):
         self.tasks.pop(task, None)
         if task._exception is not None:
             self.owner.supervisor.future_failed(task)
+        if task._exception is not None or asyncio.Task.cancelled(task):
+            self.owner.activity.forgotten.has_unwound = True
 
     def set_task_factory(self, factory: Any) -> None:
         if factory is not None:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_sites import CallSite, CallSites
-from thaiyyal.workflows.errors import CallFailed, NondeterminismError
+from thaiyyal.workflows.errors import CallFailed, MissingAwait, NondeterminismError
 
 _FRAMES_MAX: Final = 40
 
@@ -30,6 +30,8 @@ def failure_of(error: BaseException, sites: CallSites, *, is_of_task: bool = Fal
     location = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else sites.location
     if isinstance(error, CallFailed):
         location, code, text = error.location, error.code, f"step {error.step} failed: {error.message}"
+    elif isinstance(error, MissingAwait):
+        location, code, text, is_of_task = error.location, error.code, error.message, False
     elif isinstance(error, StepFailed):
         code, text = error.code, error.message
     else:

@@ -171,6 +171,7 @@ class FunctionRun:
     def _run_until_idle(self) -> None:
         with contextlib.suppress(_Abandoned):
             self.loop.run_until_idle()
+            self.activity.forgotten.report()
             main = None if self._has_returned or self._is_abandoned else self.main
             if main and self.supervisor.should_interrupt(
                 is_stuck=not self.open, is_cancelled=self._is_cancelled
@@ -273,6 +274,8 @@ class FunctionRun:
         if self._is_abandoned:
             self._refuse()
             return await future
+        if self.activity.forgotten.report() and not (self._is_cancelled or self.activity.is_ending):
+            return await future  # The function is cancelled instead.
         is_signal = site.type == SIGNAL_TYPE
         if is_signal and self.supervisor.restart:  # The next execution gets the signal.
             return await self.activity.wait_for_call(future, site, location, -1)
@@ -340,12 +343,13 @@ class FunctionRun:
             self.frame = getattr(coroutine, "cr_frame", None)
             self.result = stored_result(self.declared.function, await coroutine, self.exact_result)
         except BaseException as raised:
-            error = raised
+            error, self.activity.forgotten.has_unwound = raised, True
         self._has_returned, ended_at = True, self.received - 1
         self.activity.is_ending = True
         if not self._is_abandoned:
             await self.activity.finish_retried_tasks(error)
             await self.loop.end_tasks(closes_generators=self.version > 1)
+            self.activity.forgotten.function_ended(self.frame)
         error = self.supervisor.final_error(error)
         restart = first if isinstance(first := first_member(error), RestartRequested) else None
         self.new_cut_offs = self.activity.cut_offs() if self.received > self._recorded_events else []

@@ -11,6 +11,7 @@ import ast
 import asyncio
 import contextlib
 import datetime
+import gc
 import os
 import random
 import secrets
@@ -19,6 +20,7 @@ import sys
 import threading
 import time
 import uuid
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from types import BuiltinFunctionType, FrameType, FunctionType, MethodType
@@ -55,6 +57,9 @@ _ALARM: Final = int(getattr(signal, "SIGALRM", 0))  # Windows has none.
 _set_handler: Final = sys.modules["_signal"].signal  # `signal.signal` spends most of its time on enums.
 _running_loop: Final = asyncio._get_running_loop
 _monotonic: Final = time.monotonic
+_warn_unawaited: Final = vars(warnings)["_warn_unawaited_coroutine"]
+_collector: Final = threading.local()
+_ORIGIN_FRAMES: Final = 2  # A coroutine records the frame of a method of `ctx`, and that of its caller.
 
 Patch = tuple[dict[str, Any], dict[str, Any]]
 """The namespace of a module, and the replacements of some of its names."""
@@ -147,11 +152,24 @@ def _audit(event: str, _: object) -> None:
         )
 
 
+def _note_collection(phase: str, _: object) -> None:
+    _collector.is_running = phase == "start"
+
+
+def _report_unawaited(coroutine: Any) -> None:
+    """Replace Python's warning. The garbage collector runs at other times in a replay, so it still only warns."""
+    loop = None if getattr(_collector, "is_running", False) else _running_loop()
+    if not (type(loop) is WorkflowLoop and loop.owner.activity.forgotten.add(coroutine)):
+        _warn_unawaited(coroutine)
+
+
 @cache
 def _patches() -> list[Patch]:
     """Install the audit hook, and return the replacements for each module's namespace."""
     sys.addaudithook(_audit)
+    gc.callbacks.append(_note_collection)
     return [
+        (vars(warnings), {"_warn_unawaited_coroutine": _report_unawaited}),
         (vars(asyncio), asyncio_rules.FUNCTIONS),
         (vars(asyncio.tasks), {"_GatheringFuture": GatheringFuture}),
     ] + [
@@ -192,6 +210,8 @@ class Guards:
         if self._outer_task is not None:
             asyncio._leave_task(self._outer_task.get_loop(), self._outer_task)
         asyncio._set_running_loop(self._loop)
+        self._origin_frames = sys.get_coroutine_origin_tracking_depth()
+        sys.set_coroutine_origin_tracking_depth(_ORIGIN_FRAMES)
         self._generator_hooks = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(self._loop.generators.setdefault, self._loop.close_generator)
         self._originals = [(names, {name: names[name] for name in patch}) for names, patch in self._patches]
@@ -221,6 +241,7 @@ class Guards:
             names.update(originals)
         for owner, name, original, _method in asyncio_rules.METHODS:
             setattr(owner, name, original)
+        sys.set_coroutine_origin_tracking_depth(self._origin_frames)
         sys.set_asyncgen_hooks(*self._generator_hooks)
         asyncio._set_running_loop(self._outer_loop)
         if self._outer_task is not None:

@@ -73,8 +73,6 @@ class FunctionSource:
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
             with contextlib.suppress(ValueError):  # The cell is empty.
                 self._names[name] = cell.cell_contents
-        self.statements = {each.value for each in self.walk() if isinstance(each, ast.Expr)}
-        """The expressions whose value is not used."""
         for each in self.walk():
             if isinstance(each, ast.Name) and not isinstance(each.ctx, ast.Load):
                 self._names.pop(each.id, None)

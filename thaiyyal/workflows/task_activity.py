@@ -12,6 +12,7 @@ from weakref import WeakKeyDictionary
 from thaiyyal.workflows.call_sites import CallSite, CallSites
 from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested
+from thaiyyal.workflows.forgotten_awaits import ForgottenAwaits
 from thaiyyal.workflows.held_signals import HeldSignals
 from thaiyyal.workflows.task_lines import task_lines
 
@@ -41,6 +42,7 @@ class TaskActivity:
         """Whether the function has ended, or is unwinding for a restart or for the exception of a task."""
         self._readers: WeakKeyDictionary[Any, WorkflowTask] = WeakKeyDictionary()  # by `ctx.signal` coroutine
         self.held_signals: Final = HeldSignals()
+        self.forgotten: Final = ForgottenAwaits(sites, loop, is_enabled=returns_signals)
         self._cancelled: dict[WorkflowTask, _CutOff] = {}
 
     def task_created(self, task: WorkflowTask, frame: FrameType | None) -> None:
@@ -111,6 +113,7 @@ class TaskActivity:
 
     def task_cancelling(self, task: WorkflowTask) -> None:
         """Record what a task is doing when it is cancelled."""
+        self.forgotten.has_unwound = True
         is_main = task is next(iter(self._loop.tasks), None)
         signal = task.signal if task.is_listener or not is_main else ""
         if signal and self.held_signals.is_held_for(task):
