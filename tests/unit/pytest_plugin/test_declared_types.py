@@ -18,7 +18,10 @@ def test_a_bad_start_or_signal_fails_the_test_and_the_execution_goes_on_waiting(
     with pytest.raises(pytest.fail.Exception, match="seats"):
         workflows.start(account, first={"seats": "many"})
     execution = workflows.start(account, first=Change(seats=1))
-    for payload, field in ((None, "payload"), ({"seats": 1, "plan": "pro"}, r"payload\.plan")):
+    for payload, field in (
+        (None, "payload"),
+        ({"seats": 1, "plan": "pro"}, r"payload.*not permitted \('plan'"),
+    ):
         with pytest.raises(pytest.fail.Exception, match=field):
             execution.signal("change", payload)
     execution.signal("change", {"seats": "2"})  # Pydantic's own rules apply.
