@@ -209,10 +209,12 @@ class ExecutionHandle:
         __tracebackhide__ = True
         x = self._live()
         types = self._runner.plans[x.plan].definition.types
-        value = codec.encode(_to_value(payload, "payload", types, name))
+        value = codec.encode(data := _to_value(payload, "payload", types, name))
         command = signal_command(self._world.state, x, name, value)
         if types and (refusal := _refusal_of_code(x.workflow_id, name, value)):
             fail(f"signal {name} was not accepted: {refusal}")
+        if types and (schema := types.of_signal(name)) and (mismatch := types.mismatch(schema, data)):
+            fail(f"signal {name} was not accepted: payload{mismatch.path} {mismatch.text}")
         self._apply(command)
 
     def approve(self, name: str | None = None, /, *, by: str | None = None, **fields: Any) -> None:

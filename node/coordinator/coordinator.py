@@ -201,6 +201,8 @@ class Coordinator:
         # Signals and operations
         self.approvers = ApproverChecks(self.authorizer, self.signal_cipher)
         self.replacements = ReplacementChecks(
+            definition_cache=self.definition_cache,
+            type_checks=self.type_checks,
             replica=self.replica,
             executions=self.executions,
             definitions=self.definitions,

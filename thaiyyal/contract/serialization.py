@@ -36,6 +36,8 @@ def _to_json_value(value: Any) -> Any:
         raise _NeedsMarks
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if type(value).__module__ == "pydantic.networks":  # such as a URL
+        return str(value)
     if hasattr(value, "__pydantic_serializer__") and not isinstance(value, type):
         return value.model_dump(mode="json", by_alias=True)
     if isinstance(value, Mapping):

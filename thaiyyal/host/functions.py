@@ -12,6 +12,7 @@ from thaiyyal.workflows import registered
 from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.inspection import replay
+from thaiyyal.workflows.supplied_results import result_refusal
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
 
 
@@ -36,11 +37,13 @@ def replay_history(name: str, request: Mapping[str, Any], shows_tasks: bool) -> 
     return replay(registered()[name], request, shows_tasks=shows_tasks, prepare=_capture_output)
 
 
-def check_types(name: str, signal: str | None, value: Any) -> dict[str, Any]:
-    """Return whether the workflow `name` would reject the payload of a signal, or else the inputs of a start."""
+def check_types(name: str, subject: str | list[Any] | None, value: Any) -> dict[str, Any]:
+    """Return whether the workflow `name` would reject a signal, a supplied result, or else the inputs of a start."""
     context = copy_context()
     context.run(current_call.set, cast(HostStepCall, _DiscardedOutput()))
-    return {"refusal": context.run(refusal_of, registered()[name], signal, value)}
+    if isinstance(subject, list):
+        return {"refusal": context.run(result_refusal, registered()[name], subject[0], subject[1], value)}
+    return {"refusal": context.run(refusal_of, registered()[name], subject, value)}
 
 
 class _DiscardedOutput:

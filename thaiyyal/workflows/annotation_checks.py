@@ -8,6 +8,7 @@ from typing import Any
 
 from thaiyyal import step_types
 from thaiyyal.contract.conversion import hints_of, problem_of
+from thaiyyal.contract.conversion.shapes import is_field
 from thaiyyal.workflows.call_sites import COMPENSATION, CallSites
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
@@ -29,9 +30,15 @@ def check_annotations(declared: DeclaredWorkflow, sites: CallSites) -> None:
 
 
 def _check(what: str, function: Callable[..., Any], names: list[str], *, is_sent: bool) -> None:
-    for name in names:
-        if problem := problem_of(
-            hints_of(function)[name], "result" if name == "return" else name, is_sent=is_sent
-        ):
-            code = getattr(inspect.unwrap(function), "__code__", _check.__code__)
-            raise WorkflowInvalid(f"{what}: {problem}", code.co_filename, code.co_firstlineno)
+    problems = [
+        f"{name}: Field(…) cannot be the default of a parameter; write `{name}: Annotated[TYPE, Field(…)] = DEFAULT`"
+        for name, each in inspect.signature(function).parameters.items()
+        if is_field(each.default)
+    ]
+    problems += [
+        problem_of(hints_of(function)[name], "result" if name == "return" else name, is_sent=is_sent)
+        for name in names
+    ]
+    if problem := next(filter(None, problems), ""):
+        code = getattr(inspect.unwrap(function), "__code__", _check.__code__)
+        raise WorkflowInvalid(f"{what}: {problem}", code.co_filename, code.co_firstlineno)

@@ -94,7 +94,7 @@ def stored_result(function: Callable[..., Any], value: Any, exact_result: str) -
 def load_value(data: Any, hint: Any, name: str, *, is_checked: bool) -> Any:
     """Restore a value, or raise `ConversionError`. Unless it `is_checked`, plain data need not have its type."""
     try:
-        return load(data, hint, name)
+        return load(data, hint, name, strict=is_checked or "types")
     except ConversionError:
         if is_checked:
             raise

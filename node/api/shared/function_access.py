@@ -14,7 +14,7 @@ import msgspec
 from node.api.shared.function_replays import FunctionReplayer
 from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.definition_cache import CompiledDefinition
-from node.coordinator.leader.admission.type_checks import NOT_READABLE, UNREAD, Plaintext
+from node.coordinator.leader.admission.type_checks import NOT_READABLE, UNREAD, Plaintext, Subject
 from node.errors import ThaiyyalError
 from node.language.messages import NewDataKey
 from node.language.values import Value
@@ -94,7 +94,7 @@ class DeployedFunctions:
         return Plaintext(await offload_if_large(len(value), partial(keys.decrypt, value)), True, is_whole)
 
     async def refusal(
-        self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
+        self, tenant: str, compiled: CompiledDefinition, subject: Subject, value: Value
     ) -> tuple[str, str] | None:
         """See `FunctionAccess`."""
         name, packages = compiled.workflow_id, self._leader.state.packages.catalog
@@ -110,7 +110,7 @@ class DeployedFunctions:
                 if self._is_paused(tenant, pin):
                     return None
                 response = await self._replayer.node.hosts.check_types(
-                    pin, tenant, name, signal, to_plain(value)
+                    pin, tenant, name, subject, to_plain(value)
                 )
             found = msgspec.convert(response, _Response).refusal
         except (HostFailed, ThaiyyalError, TimeoutError, msgspec.ValidationError) as error:

@@ -117,10 +117,10 @@ class HostManager:
         """Replay a function in the host that its step would use. See thaiyyal/workflows/inspection.py."""
         return await self._ask_function(pin, tenant, workflow, step, "replay", *arguments)
 
-    async def check_types(self, pin: str, tenant: str, workflow: str, signal: str | None, value: Any) -> Any:
-        """Convert a signal or the inputs of a start in the host of a function. See thaiyyal/workflows/arrivals.py."""
+    async def check_types(self, pin: str, tenant: str, workflow: str, subject: object, value: Any) -> Any:
+        """Convert a signal, a result or inputs in the host of a function. See thaiyyal/workflows/arrivals.py."""
         return await self._ask_function(
-            pin, tenant, workflow, workflow, "check_types", workflow, signal, value
+            pin, tenant, workflow, workflow, "check_types", workflow, subject, value
         )
 
     async def _ask_function(self, pin: str, tenant: str, workflow: str, step: str, *request: Any) -> Any:

@@ -21,6 +21,8 @@ from thaiyyal._transport.values import for_receiver
 from thaiyyal.files import to_json
 from thaiyyal.workflows.arrivals import declared_types
 from thaiyyal.workflows.declarations import declaration_of
+from thaiyyal.workflows.definition import definition_of
+from thaiyyal.workflows.errors import WorkflowInvalid
 
 SHOP = """\
 from dataclasses import dataclass
@@ -164,3 +166,56 @@ def test_a_canary_release_refuses_a_value_that_its_versions_need_in_different_fo
     with pytest.raises(ValueError, match=r"^given: the two versions"):
         client.start(workflow_id="mixed", inputs={"given": Decimal(1)})
     assert client.start(workflow_id="mixed", version=2, inputs={"given": Decimal(1)}).workflow_version == 2
+
+
+REFUNDS = """
+from dataclasses import dataclass, make_dataclass
+from decimal import Decimal
+from pydantic import BaseModel, Field
+from thaiyyal import workflow
+
+class Refund(BaseModel):
+    order: str
+
+class FeeRefund(Refund):
+    fee: int
+
+class Open(Refund, extra="allow"):
+    pass
+
+@dataclass
+class Return:
+    order: str
+
+@workflow
+async def refund(ctx, one: Refund = None, either: Refund | Return | int = 0, open: Open = None):
+    return repr(one or open or await ctx.signal("amount", Decimal))
+"""
+
+
+def test_a_record_is_refused_if_the_receiver_would_drop_one_of_its_fields(workflows, tmp_path):
+    with loaded(tmp_path, REFUNDS, prelude="") as shop:
+        fee, newer = shop.FeeRefund(order="a", fee=1), shop.make_dataclass("Refund", ["order", "fee"])
+        for inputs in ({"one": fee}, {"either": fee}, {"one": newer("a", 1)}):
+            with pytest.raises(pytest.fail.Exception, match="Refund has no field fee"):
+                workflows.start(shop.refund, **inputs)
+        for fits in (shop.Refund(order="a"), shop.Return("a"), {"order": "a", "fee": Decimal(1)}):
+            assert workflows.start(shop.refund, one=fits).result() == "Refund(order='a')"
+        assert workflows.start(shop.refund, open=fee).result() == "Open(order='a', fee=1)"
+
+
+def test_the_fixture_refuses_a_signal_with_a_rounded_decimal(workflows, tmp_path):
+    with loaded(tmp_path, REFUNDS, prelude="") as shop:
+        execution = workflows.start(shop.refund)
+        with pytest.raises(pytest.fail.Exception, match="too many digits"):
+            execution.signal("amount", 0.1 + 0.2)
+        execution.signal("amount", 0.3)
+        assert execution.result() == "Decimal('0.3')"
+
+
+def test_a_field_is_refused_as_the_default_of_a_parameter(tmp_path):
+    with (
+        loaded(tmp_path, REFUNDS.replace("int = 0", "int = Field(1, gt=0)"), prelude="") as shop,
+        pytest.raises(WorkflowInvalid, match=r"either: Annotated\[TYPE, Field"),
+    ):
+        definition_of(declaration_of(shop.refund))

@@ -26,9 +26,11 @@ from typing import (
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
+import annotated_types as bounds
+import msgspec
 import pydantic
 import pytest
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field
 
 from tests.support.typed_values import fingerprint
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, problem_of, to_data
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 BERLIN = datetime(2027, 3, 26, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+NAIVE = BERLIN.replace(tzinfo=None)
 
 
 @dataclass
@@ -303,7 +306,7 @@ def test_a_value_becomes_the_annotated_type_if_nothing_is_lost(value, hint, expe
         (BERLIN, date, "value: expected a date"),
         (datetime(2027, 1, 1, tzinfo=Summer()), datetime, "value: its time zone cannot be stored"),
         (defaultdict(lambda: 5), defaultdict[str, int], "value: its default_factory would be lost"),
-        (-1, Annotated[int, Field(ge=0)], "value: expected `int` >= 0"),
+        (-1, Annotated[int, Field(ge=0)], "value: expected a value >= 0"),
         ([object()], Any, "value[0]: a value of type object cannot be stored"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
@@ -417,3 +420,65 @@ def test_an_annotation_shows_what_cannot_be_stored():
     assert problems["callback"].startswith("callback: a value of type Callable cannot be stored")
     assert "its constructor needs factor" in problem_of(Scaled)
     assert problems["login"].startswith("login.password: a secret would be stored")
+
+
+@dataclass
+class Priced:
+    price: Annotated[Decimal | None, Field(gt=0)] = None
+
+
+@pytest.mark.parametrize(
+    ("hint", "good", "bad", "reason"),
+    [
+        (Annotated[Decimal, Field(gt=0, decimal_places=2)], Decimal("1.10"), Decimal("1.105"), "2 decimal"),
+        (pydantic.condecimal(gt=0), Decimal("1.10"), Decimal(-1), "> 0|than 0"),
+        (list[Annotated[Decimal, Field(ge=0.1)]], [Decimal("0.1")], [Decimal(0)], r"^x\[0\]: .* >= 0.1"),
+        (Priced, Priced(), Priced(Decimal(0)), "^x.price: expected a value > 0"),
+        (Annotated[int | str, AfterValidator(str)] | date | None, "1", {}, "expected"),
+        (Annotated[str, pydantic.StringConstraints(pattern="^a")], "ab", "b", "should match"),
+        (Annotated[list[Line], Field(min_length=1)], [Line(1)], [], "length >= 1"),
+        (Annotated[date, bounds.Gt(date(2027, 1, 1))], date(2027, 1, 2), date.min, "> 2027-01-01"),
+        (Annotated[float, bounds.MultipleOf(0.1)], 0.3, 0.35, "multiple of 0.1"),
+        (bounds.LowerCase[str], "a", "A", "predicate"),
+        (Annotated[datetime, bounds.Timezone(None)], NAIVE, BERLIN, "without a time zone"),
+        (Annotated[datetime, msgspec.Meta(tz=True)], BERLIN, NAIVE, "with a time zone"),
+        (Annotated[str, msgspec.Meta(pattern="^a")], "ab", "b", "a match of"),
+        (pydantic.UUID4, UUID(int=1, version=4), UUID(int=1, version=1), "version 4"),
+        (pydantic.AwareDatetime, BERLIN, NAIVE, "timezone"),
+        (pydantic.HttpUrl | None, pydantic.HttpUrl("https://example.com/a"), "example", "valid URL"),
+    ],
+)
+def test_a_constraint_is_enforced_for_every_type(hint, good, bad, reason):
+    assert problem_of(hint) == ""
+    assert repr(load(unpack(pack(dump(good, hint))), hint)) == repr(good)
+    with pytest.raises(ConversionError, match=reason):
+        dump(bad, hint, "x")
+    with pytest.raises(ConversionError, match=reason):
+        load(to_data(bad), hint, "x")
+
+
+def test_a_validator_runs_once_on_data_from_outside_and_may_not_change_an_argument():
+    doubled = Annotated[int, AfterValidator(lambda each: each * 2)]
+    assert load([1], Annotated[list[doubled], AfterValidator(list)]) == [2]
+    assert load("a b", Annotated[list[str], BeforeValidator(str.split)]) == ["a", "b"]
+    with pytest.raises(ConversionError, match="another value"):
+        dump(1, doubled)
+    assert problem_of(pydantic.SecretStr, is_sent=False)
+    assert unpack(pack(pydantic.HttpUrl("https://example.com/a"))) == "https://example.com/a"
+
+
+def test_a_float_with_too_many_digits_is_not_a_decimal():
+    assert load(dump(19.99, Decimal), Decimal) == Decimal("19.99")
+    assert dump(0.1 + 0.2, Decimal | float) == 0.1 + 0.2
+    with pytest.raises(ConversionError, match=r"^x\.price: a float with more than 15 digits"):
+        dump({"price": 0.1 + 0.2}, Priced, "x")
+
+
+def test_a_message_of_the_users_code_is_not_changed():
+    @dataclass
+    class Discount:
+        def __post_init__(self):
+            raise ValueError("Discount is over")
+
+    with pytest.raises(ConversionError, match=r"^x: Discount is over$"):
+        load({}, Discount, "x")

@@ -34,13 +34,17 @@ from thaiyyal.contract.conversion.shapes import (
     ConversionError,
     Shape,
     is_model,
+    is_pydantic_type,
     shape_of,
 )
+from thaiyyal.contract.rounded_numbers import may_be_rounded
 
 _ANY: Final = shape_of(Any)
 _UNCHANGED: Final = frozenset(JSON_SCALARS) - {float}
 _COMMON_SCALARS: Final = frozenset({float, Decimal, UUID, date, datetime})
 _FLOAT_EXACT_MAX: Final = 2**53
+KEPT: Final = "__kept_fields__"
+"""The attribute of a `TypedDict` that stands for a remote class, which drops all fields but these."""
 
 
 def dump(value: Any, hint: Any, name: str = "", *, is_result: bool = False) -> Any:
@@ -84,7 +88,13 @@ class _Dumper:
 
     def _dump(self, value: Any, shape: Shape, path: str) -> Any:
         kind = type(value)
-        if kind in _UNCHANGED or (kind is float and not value.is_integer()):
+        if kind in _UNCHANGED:
+            return value
+        if kind is float and _needs_decimal(shape) and may_be_rounded(value):
+            raise ConversionError(
+                path, "a float with more than 15 digits is not exact; calculate with Decimal, or round it"
+            )
+        if kind is float and not value.is_integer():
             return value
         if shape.kind is Union:
             return self._member(value, shape, path)
@@ -96,7 +106,7 @@ class _Dumper:
             return data
         if kind is datetime and value.utcoffset() is not None and "[" not in data:
             return value  # The engine has this type, and files.
-        if kind is type(data) or isinstance(value, bytes):
+        if kind is type(data) or isinstance(value, bytes) or (kind is shape.kind and shape.is_pydantic_type):
             return data
         if TAGGED.get(kind.__name__) is kind:
             return _tagged(kind.__name__, data)
@@ -112,6 +122,10 @@ class _Dumper:
             return _scalar(value, shape, path)
         if isinstance(value, Enum):
             return to_data(value.value, path)
+        if hasattr(shape.kind, KEPT) and (names := fields_of(value)):
+            keys = input_names(type(value)) if is_model(type(value)) else {}
+            if lost := {keys.get(name, name) for name in names} - getattr(shape.kind, KEPT):
+                raise ConversionError(path, f"{shape.name} has no field {min(lost)}")
         if is_model(type(value)):
             if self._has_tags and not shape.is_model:
                 return self._model_as_dict(value, shape, path)
@@ -164,6 +178,8 @@ class _Dumper:
             return self._dump(value, others[0], path)
         members = [each for each in others if _is_member(value, each)]
         members = members or [each for each in others if _is_member(value, each, is_exact=False)]
+        if not members and fields_of(value) and any(hasattr(each.kind, KEPT) for each in others):
+            members = [each for each in others if each.is_typed_dict or each.kind in MAPPINGS]
         if not members:
             self.is_plain = False
             return to_data(value, path)
@@ -284,7 +300,17 @@ def _tagged(name: str, data: Any) -> Any:
     return {TAG: name, "value": [list(pair) for pair in data.items()] if is_mapping else data}
 
 
+def _needs_decimal(shape: Shape) -> bool:
+    if shape.kind is not Union:
+        return shape.kind is Decimal
+    return any(map(_needs_decimal, shape.parts)) and all(
+        each.kind not in (float, Any) for each in shape.parts
+    )
+
+
 def _is_member(value: Any, member: Shape, *, is_exact: bool = True) -> bool:
+    if member.kind is Union:
+        return any(_is_member(value, each, is_exact=is_exact) for each in member.parts)
     if member.kind is Literal:
         return any(value is each for each in get_args(member.hint))
     kind = dict if member.is_typed_dict else member.kind
@@ -305,7 +331,7 @@ def _scalar(value: Any, shape: Shape, path: str) -> Any:
         reason = (
             f"expected `{shape.name}`, got a Decimal" if value.is_finite() else "a Decimal must be finite"
         )
-    elif isinstance(value, Decimal | UUID | PurePath):
+    elif isinstance(value, Decimal | UUID | PurePath) or is_pydantic_type(type(value)):
         return str(value)
     elif isinstance(value, timedelta):
         return msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds))

@@ -17,12 +17,13 @@ from enum import Enum
 from functools import cache, partial
 from pathlib import Path, PurePath
 from types import NoneType
-from typing import Annotated, Any, Final, Literal, NotRequired, TypedDict, Union, get_args
+from typing import Any, Final, Literal, NotRequired, TypedDict, Union, get_args
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import msgspec
 
+from thaiyyal.contract.conversion.constraints import validated
 from thaiyyal.contract.conversion.model_errors import describe_model_error
 from thaiyyal.contract.conversion.shapes import (
     ARRAYS,
@@ -56,9 +57,12 @@ TAGGED: Final[dict[str, Any]] = {
 ERRORS: Final = (msgspec.ValidationError, TypeError, ValueError, ArithmeticError)
 _USER_ERRORS: Final = (*ERRORS, AttributeError, LookupError, AssertionError, StepFailed)
 _LOCATION: Final = re.compile(r" - at (?:`key` in )?`\$([^`]*)`")
+_MSGSPEC_WORD: Final = re.compile(r"(?:Expected|Invalid|Object|Number) [a-z`U]")
+Strictness = bool | Literal["types"]
+"""The value `types` checks types, but not the constraints and validators of `Annotated`."""
 
 
-def load(data: Any, hint: Any, name: str = "", *, strict: bool = True) -> Any:
+def load(data: Any, hint: Any, name: str = "", *, strict: Strictness = True) -> Any:
     """Return a new value of the type `hint`, or raise `ConversionError`.
 
     Unless `strict` is set, strings, numbers and booleans are neither checked nor converted.
@@ -73,7 +77,7 @@ def needs_conversion(hint: Any) -> bool:
     return msgspec_type(shape_of(hint), False) is not Any
 
 
-def load_shape(data: Any, shape: Shape, name: str, strict: bool = True) -> Any:
+def load_shape(data: Any, shape: Shape, name: str, strict: Strictness = True) -> Any:
     """Implement `load`."""
     try:
         return _convert(_untagged(data), msgspec_type(shape, strict))
@@ -81,7 +85,8 @@ def load_shape(data: Any, shape: Shape, name: str, strict: bool = True) -> Any:
         raise ConversionError(name, "it is nested too deeply") from None
     except ERRORS as error:
         reason, *locations = _LOCATION.split(str(error))
-        raise ConversionError(name + "".join(locations[-2::-2]), reason[:1].lower() + reason[1:]) from None
+        reason = reason[0].lower() + reason[1:] if _MSGSPEC_WORD.match(reason) else reason
+        raise ConversionError(name + "".join(locations[-2::-2]), reason) from None
 
 
 def _untagged(data: Any) -> Any:
@@ -117,18 +122,27 @@ def _call_hook(hook: Any, data: Any) -> Any:
     except _USER_ERRORS as error:
         found: list[Any] = getattr(error, "errors", list)()
         if found:  # Pydantic's own message would quote the values.
-            raise ValueError(describe_model_error(found[0], hook.shape, data)) from None
+            text = describe_model_error(found[0], hook.shape, data)
+            raise ValueError(text[0].lower() + text[1:] if text[1].islower() else text) from None
         raise ValueError(str(error) or type(error).__name__) from None  # msgspec adds the location.
 
 
 @cache
-def msgspec_type(shape: Shape, strict: bool) -> Any:
+def msgspec_type(shape: Shape, strict: Strictness) -> Any:
     """Translate a shape. The result is `Any` if the data needs no conversion, or if its type is unknown."""
+    kind = _unconstrained_type(shape, strict)
+    if (shape.rules and strict is True) or (shape.is_pydantic_type and strict):
+        convert = partial(validated, shape, partial(_convert, kind=kind))
+        return Hook(shape.name, (), {"shape": shape, "convert": convert})
+    return kind
+
+
+def _unconstrained_type(shape: Shape, strict: Strictness) -> Any:
     kind = shape.kind
     if kind is Any or not shape.is_known or (not strict and _is_plain(shape)):
         return Any
     if kind in (*JSON_SCALARS, UUID):
-        return _with_constraints(shape)
+        return kind
     convert: Callable[[Any], Any]
     if kind is Union:
         convert = partial(_to_member, shape, strict)
@@ -158,23 +172,6 @@ def _is_plain(shape: Shape, depth: int = 8) -> bool:
             _is_plain(each, depth - 1) for each in (*shape.parts, *shape.fields.values())
         )
     return shape.kind in (Any, *JSON_SCALARS, bytes, File) or not shape.is_known
-
-
-def _with_constraints(shape: Shape) -> Any:
-    """Return a scalar type with the bounds that annotated-types, msgspec or Pydantic have declared."""
-    rules = [each for part in shape.metadata for each in (part, *getattr(part, "metadata", ()))]
-    names = {
-        int: ("ge", "le", "gt", "lt"),
-        float: ("ge", "le", "gt", "lt"),
-        str: ("min_length", "max_length"),
-    }
-    found = {
-        name: limit
-        for each in rules
-        for name in names.get(shape.kind, ())
-        if type(limit := getattr(each, name, None)) in (int, float if shape.kind is float else int)
-    }
-    return Annotated[shape.kind, msgspec.Meta(**found)] if found else shape.kind
 
 
 def _to_scalar(shape: Shape, data: Any) -> Any:
@@ -236,7 +233,7 @@ def _to_choice(shape: Shape, data: Any) -> Any:
     raise ValueError(f"expected one of {', '.join(map(repr, values[:20]))}")
 
 
-def _to_array(shape: Shape, strict: bool, data: Any) -> Any:
+def _to_array(shape: Shape, strict: Strictness, data: Any) -> Any:
     items = [msgspec_type(each, strict) for each in shape.parts]
     data = list(data) if type(data) in ARRAYS else data
     if not shape.is_fixed_tuple:
@@ -247,7 +244,7 @@ def _to_array(shape: Shape, strict: bool, data: Any) -> Any:
     return shape.kind(*values) if shape.is_named_tuple else values
 
 
-def _to_mapping(shape: Shape, strict: bool, data: Any) -> Any:
+def _to_mapping(shape: Shape, strict: Strictness, data: Any) -> Any:
     keys, values = shape.parts
     found = _convert(dict(data) if isinstance(data, dict) else data, dict[Any, msgspec_type(values, strict)])  # type: ignore[misc]
     kind = msgspec_type(keys, True)
@@ -273,7 +270,7 @@ def _to_key(key: Any, kind: Any) -> Any:
 
 
 @cache
-def fields_type(shape: Shape, strict: bool) -> Any:
+def fields_type(shape: Shape, strict: Strictness) -> Any:
     """Return the `TypedDict` with which msgspec converts the fields of a record."""
     required = shape.required if not shape.is_model and (strict or not shape.is_typed_dict) else ()
     types = {name: msgspec_type(each, strict) for name, each in shape.fields.items()}
@@ -281,8 +278,9 @@ def fields_type(shape: Shape, strict: bool) -> Any:
     return TypedDict(shape.name, fields)  # type: ignore[operator]
 
 
-def _to_record(shape: Shape, strict: bool, data: Any) -> Any:
-    fields = _convert(data, fields_type(shape, strict))
+def _to_record(shape: Shape, strict: Strictness, data: Any) -> Any:
+    is_validated = hasattr(shape.kind, "__pydantic_validator__")  # Its constructor applies the constraints.
+    fields = _convert(data, fields_type(shape, "types" if strict and is_validated else strict))
     if shape.is_typed_dict:
         return {name: each for name, each in data.items() if name != TAG} | fields
     declared = shape.kind.__dataclass_fields__
@@ -308,14 +306,14 @@ def _model_options(model: Any) -> dict[str, bool]:
     return {"strict": False, "by_name": True} if by_name else {"strict": False}
 
 
-def _to_model(shape: Shape, strict: bool, data: Any) -> Any:
+def _to_model(shape: Shape, strict: Strictness, data: Any) -> Any:
     """Let Pydantic validate a model. If it is tagged, its fields have a form that only this module can read."""
     model, unset = shape.kind, []
     if type(data) is dict and TAG in data:
         data, keys = dict(data), input_names(model)
         _, unset = data.pop(TAG), data.pop(UNSET, [])
         fields = _convert(
-            {name: data[key] for name, key in keys.items() if key in data}, fields_type(shape, True)
+            {name: data[key] for name, key in keys.items() if key in data}, fields_type(shape, "types")
         )
         data = (
             fields["root"]
@@ -327,7 +325,7 @@ def _to_model(shape: Shape, strict: bool, data: Any) -> Any:
     return value
 
 
-def _to_member(union: Shape, strict: bool, data: Any) -> Any:
+def _to_member(union: Shape, strict: Strictness, data: Any) -> Any:
     """Convert to the member that a tag names, or that has the data's own type, or else to the one that fits."""
     members = [each for each in union.parts if (each.kind is NoneType) == (data is None) or each.kind is Any]
     if len(members) == 1 and not (type(data) is dict and TAG in data):

@@ -10,9 +10,10 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path, PurePath
-from typing import Any, Final, Literal, NotRequired, TypedDict, Union, get_args
+from typing import Any, Final, Literal, NotRequired, TypedDict, Union, cast, get_args
 
 from thaiyyal.contract.conversion.comparison import fields_of
+from thaiyyal.contract.conversion.dumping import KEPT
 from thaiyyal.contract.conversion.loading import TAGGED, input_names
 from thaiyyal.contract.conversion.shapes import ARRAYS, JSON_SCALARS, MAPPINGS, Shape, shape_of
 from thaiyyal.contract.type_hints import Json
@@ -48,10 +49,24 @@ def describe(roots: Sequence[Shape]) -> list[Json]:
             keys = input_names(shape.kind) if shape.is_model else {}
             entry["fields"] = {keys.get(name, name): position(each) for name, each in shape.fields.items()}
             entry["required"] = [] if shape.is_model else sorted(shape.required)
+            if not shape.is_typed_dict and getattr(shape.kind, "model_config", {}).get("extra") != "allow":
+                entry["other_keys"] = sorted(_input_keys(shape) - entry["fields"].keys())
         if parts:
             entry["tuple" if shape.is_fixed_tuple else "parts"] = list(map(position, parts))
         table.append(entry)
     return table
+
+
+def _input_keys(shape: Shape) -> set[str]:
+    """Return all keys that a record reads. Its description has `other_keys` if it drops the rest."""
+    if not shape.is_model:
+        return set(shape.fields)
+    config, keys = shape.kind.model_config, set(input_names(shape.kind).values())
+    for name, field in shape.kind.model_fields.items():
+        aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+        keys.update(getattr(each, "path", [each])[0] or name for each in aliases)
+        keys.update([name] if config.get("populate_by_name") or config.get("validate_by_name") else [])
+    return keys
 
 
 def hint_for(value: Any, table: list[Json], positions: Sequence[int]) -> Any:
@@ -90,13 +105,17 @@ def _hint(text: str, positions: tuple[int, ...], classes: frozenset[type]) -> An
             return tuple[parts] if "tuple" in entry else tuple[parts[0], ...]  # type: ignore[valid-type]
         if kind is not None:
             return kind[parts] if parts else kind
-        if (own := known.get(name)) is not None:
+        kept = {*entry["fields"], *entry["other_keys"]} if "other_keys" in entry else None
+        if (own := known.get(name)) is not None and (kept is None or _input_keys(shape_of(own)) <= kept):
             is_generic = "parts" in entry and len(getattr(own, "__parameters__", ())) == len(parts)
             return own[parts] if is_generic else own  # type: ignore[index]
         if "fields" not in entry:
             return Any
         fields = {key: hint_at(at) for key, at in entry["fields"].items()}
         optional = {key: NotRequired[fields[key]] for key in fields.keys() - entry["required"]}
-        return TypedDict(name, fields | optional)  # type: ignore[operator]
+        record = cast(Any, TypedDict)(name, fields | optional)
+        if kept is not None:
+            setattr(record, KEPT, kept)
+        return record
 
     return Union[tuple(map(hint_at, positions))]  # noqa: UP007

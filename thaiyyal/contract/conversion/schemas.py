@@ -17,7 +17,8 @@ from types import NoneType
 from typing import Any, Final, Literal, Union, get_args
 from uuid import UUID
 
-from thaiyyal.contract.conversion.loading import input_names, msgspec_type
+from thaiyyal.contract.conversion.constraints import reads_data
+from thaiyyal.contract.conversion.loading import input_names
 from thaiyyal.contract.conversion.shapes import ARRAYS, JSON_SCALARS, MAPPINGS, Shape
 from thaiyyal.contract.type_hints import Json
 
@@ -70,7 +71,7 @@ class SchemaWriter:
             self._is_cut = True
             return {}
         self._open.add(key)
-        found = self._lax(shape) if is_lax or shape.is_model else self._strict(shape)
+        found = self._lax(shape) if is_lax or shape.is_model or reads_data(shape) else self._strict(shape)
         self._open.remove(key)
         if key not in self._names and not (shape.is_record and found):
             return found
@@ -165,7 +166,7 @@ def _needs_code(shapes: Sequence[Shape]) -> bool:
 def _has_further_rules(shape: Shape) -> bool:
     """Return whether `load` can refuse data that matches the schema, apart from the shape's parts and fields."""
     kind = shape.kind
-    if shape.is_model:
+    if shape.is_model or shape.is_pydantic_type or shape.rules:
         return True
     if dataclasses.is_dataclass(kind):
         is_generated = (
@@ -178,6 +179,4 @@ def _has_further_rules(shape: Shape) -> bool:
         return shape.parts[0].kind not in (str, Any)
     if ARRAYS.get(kind) in (set, frozenset):  # An item may have no hash.
         return shape.parts[0].kind not in _SCALARS and not _has_choices(shape.parts[0])
-    if _has_choices(shape):
-        return not _choices(shape)
-    return kind in JSON_SCALARS and msgspec_type(shape, True) is not kind  # It has bounds.
+    return _has_choices(shape) and not _choices(shape)

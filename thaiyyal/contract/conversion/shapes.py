@@ -77,6 +77,14 @@ class Shape:
         self.is_typed_dict = is_class and hasattr(kind, "__required_keys__")
         self.is_dataclass = is_class and dataclasses.is_dataclass(kind)
         self.is_record = self.is_model or self.is_typed_dict or self.is_dataclass
+        self.is_pydantic_type = is_class and is_pydantic_type(kind)
+        self.rules = tuple(
+            each
+            for part in metadata
+            for each in (part.metadata if is_field(part) else [part])
+            if library_of(type(each)) and type(each).__name__ != "Discriminator"
+        )
+        """The constraints and validators in the metadata."""
         self.is_fixed_tuple = self.is_named_tuple or (
             kind is tuple and get_args(hint)[-1:] not in ((), (...,))
         )
@@ -96,8 +104,8 @@ class Shape:
             return ()
         parts = [shape_of(each, self._owner) for each in get_args(self.hint) if each is not ...]
         if self.kind is Union:
-            members = [each for part in parts for each in (part.parts if part.kind is Union else [part])]
-            return tuple(dict.fromkeys(members))
+            groups = [each.parts if each.kind is Union and not each.rules else [each] for each in parts]
+            return tuple(dict.fromkeys(each for group in groups for each in group))
         return (*parts, *[shape_of(Any)] * ((2 if self.kind in MAPPINGS else 1) - len(parts)))
 
     @cached_property
@@ -136,6 +144,26 @@ class Shape:
 def is_model(kind: type) -> bool:
     """Return whether a class is a Pydantic model, without importing Pydantic."""
     return hasattr(kind, "__pydantic_validator__") and hasattr(kind, "model_validate")
+
+
+def library_of(kind: type) -> str:
+    """Return the name of the validation library that defines a class or one of its bases, or ""."""
+    names = {each.__module__.partition(".")[0].removesuffix("_core") for each in kind.__mro__}
+    if hasattr(kind, "__get_pydantic_core_schema__"):
+        return "pydantic"
+    return next((each for each in ("pydantic", "annotated_types", "msgspec") if each in names), "")
+
+
+def is_pydantic_type(kind: type) -> bool:
+    """Return whether a class is a type of Pydantic, such as `HttpUrl`, but no secret and no `ImportString`."""
+    return kind.__module__.startswith(("pydantic.", "pydantic_core")) and not (
+        is_model(kind) or hasattr(kind, "get_secret_value") or kind.__name__ == "ImportString"
+    )
+
+
+def is_field(value: Any) -> bool:
+    """Return whether a value is the result of Pydantic's `Field(…)`."""
+    return type(value).__name__ == "FieldInfo" and library_of(type(value)) == "pydantic"
 
 
 _shapes: Final[dict[Any, Shape]] = {}
@@ -265,7 +293,7 @@ def problem_of(hint: Any, name: str = "", *, is_sent: bool = True) -> str:
             and (lost := shape.required - {each.name for each in dataclasses.fields(shape.kind)})
         ):
             reason = f"{shape.name} cannot be restored, because its constructor needs {min(lost)}, which is not a field"
-        elif not shape.is_known and not is_in_model:  # Pydantic knows further types.
+        elif not (shape.is_known or shape.is_pydantic_type or is_in_model):  # Pydantic knows further types.
             reason = f"a value of type {shape.name} cannot be stored; use a dataclass or plain data"
         if reason:
             return str(ConversionError(path, reason))

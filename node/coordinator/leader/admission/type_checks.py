@@ -38,6 +38,8 @@ thread_steps_max: Final = 5_000_000
 _TAG: Final = codec.encode(TAG)
 _ANY: Final = Schema()
 _NO_INPUTS: Final = codec.encode({})
+Subject = str | tuple[str, bool] | None
+"""The name of a signal; or the ID of a step and whether its compensation gets the result; or None for the inputs."""
 
 
 class Plaintext(NamedTuple):
@@ -60,9 +62,9 @@ class FunctionAccess(Protocol):
         """Load and decrypt as much of a value as possible."""
 
     async def refusal(
-        self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
+        self, tenant: str, compiled: CompiledDefinition, subject: Subject, value: Value
     ) -> tuple[str, str] | None:
-        """Return the field and the reason if the code refuses the payload of `signal`, or else the inputs."""
+        """Return the field and the reason if the code refuses a value."""
 
 
 class TypeChecks:
@@ -110,6 +112,20 @@ class TypeChecks:
             compiled = await self._definition_cache.compiled(definition.payload, x.plan)
             await self._check_payload(x.tenant, compiled, name, payload, None)
 
+    async def check_result(
+        self, x: Execution, compiled: CompiledDefinition, step: str, result: bytes, *, is_compensated: bool
+    ) -> None:
+        """Raise RequestInvalid if a result that a caller supplies for a function's step does not have its type."""
+        plain, is_encrypted, is_whole = await self._plaintext(x.tenant, result, None, True)
+        value = await _run(plain, lambda _: codec.decode(plain))
+        if is_whole and (found := await self._ask(x.tenant, compiled, (step, is_compensated), value)):
+            text = (
+                f"the compensation of {step} needs the result of the write; send it as `result` (--value)"
+                if value is None
+                else f"the value does not fit step {step}: {found[0]}: {_reason(found[1], is_encrypted)}"
+            )
+            raise RequestInvalid(text, code="invalid_value", status=422, problems=[Problem(found[0], text)])
+
     async def check_keyed_signal(
         self, request: StartRequest, compiled: CompiledDefinition, options: StartOptions
     ) -> None:
@@ -156,9 +172,9 @@ class TypeChecks:
         return found
 
     async def _ask(
-        self, tenant: str, compiled: CompiledDefinition, signal: str | None, value: Value
+        self, tenant: str, compiled: CompiledDefinition, subject: Subject, value: Value
     ) -> tuple[str, str] | None:
-        return None if self.access is None else await self.access.refusal(tenant, compiled, signal, value)
+        return None if self.access is None else await self.access.refusal(tenant, compiled, subject, value)
 
 
 async def _run(value: bytes, work: Callable[[int], T]) -> T:

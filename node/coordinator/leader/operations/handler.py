@@ -165,7 +165,7 @@ class OperationHandler:
             return None
         step = self._step_index(program.plan, operation.step)
         return await self._replacements.prepare_replacement_result(
-            x, program, step, operation.value, operation.path
+            x, program, step, operation.value, operation.path, is_compensated=True
         )
 
     # ---- Retry ---------------------------------------------------------------------------------------------

@@ -6,6 +6,8 @@ import contextlib
 from collections.abc import Collection
 
 from node.caller import current_caller, resolve_actor
+from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
+from node.coordinator.leader.admission.type_checks import TypeChecks
 from node.coordinator.leader.operations.approver_checks import ApproverChecks, is_admin, not_an_approver_error
 from node.coordinator.leader.operations.decision_validation import to_approval_result
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
@@ -44,6 +46,8 @@ class ReplacementChecks:
         signal_steps: SignalSteps,
         signal_cipher: SignalCipher,
         approvers: ApproverChecks,
+        definition_cache: DefinitionCache,
+        type_checks: TypeChecks,
     ) -> None:
         self._replica = replica
         self._executions = executions
@@ -51,20 +55,39 @@ class ReplacementChecks:
         self._signal_steps = signal_steps
         self._signal_cipher = signal_cipher
         self._approvers = approvers
+        self._definition_cache = definition_cache
+        self._type_checks = type_checks
 
     async def prepare_replacement_result(
-        self, x: Execution, program: Program, step: int, value: bytes, path: tuple[int, ...] = ()
+        self,
+        x: Execution,
+        program: Program,
+        step: int,
+        value: bytes,
+        path: tuple[int, ...] = (),
+        *,
+        is_compensated: bool = False,
+        compiled: CompiledDefinition | None = None,
     ) -> bytes:
         """Authorize a value that replaces a step's result, and return it in the form that is stored.
 
         An approval's result is a decision. Only an approver or an admin may supply it, and it records their login. The
         same people may replace the result of a loop or sub-workflow that contains approvals. If an approval needs
         several approvers, nobody can replace its result alone.
+
+        The result of a function's own step must have its type. `compiled` is the definition, if it may not be stored.
         """
         if program.plan.step_types[step] != APPROVAL:
             segment = program.segment_of(step)
             if step == program.segments[segment].steps[0]:
                 await self._check_nested_approvals(x, program, segment, path)
+            if program.function_segment >= 0:
+                compiled = compiled or await self._definition_cache.compiled(
+                    await self._definitions.payload_of(x), x.plan
+                )
+                await self._type_checks.check_result(
+                    x, compiled, program.plan.step_ids[step], value, is_compensated=is_compensated
+                )
             return await self._signal_cipher.encrypt_for_steps(x, program.plan, None, value)
         awaited = (
             self._signal_steps.awaited(x.plan)

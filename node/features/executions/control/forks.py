@@ -454,7 +454,7 @@ async def _replacement_results(
         id, path = parse_step_in_round(name, ids)
         if id in ids:
             found[name] = await coordinator.replacements.prepare_replacement_result(
-                origin, program, ids.index(id), value, path
+                origin, program, ids.index(id), value, path, compiled=target.compiled
             )
     return found
 
