@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import asyncio
 import inspect
 from collections import defaultdict
 from functools import lru_cache
@@ -14,6 +15,7 @@ from thaiyyal.workflows.sources import FunctionNode, FunctionSource, last_name
 
 _AWAITED_METHODS: Final = ("call", "sleep", "signal", "approval", "child")
 _ONLY_LOOK: Final = (len, str, repr, bool, print, all, any)
+_WAITS: Final = (ast.Await, ast.AsyncWith, ast.AsyncFor)
 _ENDS: Final = (ast.Expr, ast.FormattedValue, ast.UnaryOp, ast.Compare)
 _PASS_ON: Final = (
     *(ast.List, ast.Tuple, ast.Set, ast.Dict, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp),
@@ -23,6 +25,13 @@ _PASS_ON: Final = (
 
 def check_awaits(sites: CallSites) -> None:
     """Raise `WorkflowInvalid` if the source shows a coroutine that is never awaited."""
+    main = sites.sources[0]
+    for last in reversed(main.node.body if isinstance(main.node.body, list) else []):
+        if any(isinstance(each, _WAITS) or getattr(each, "is_async", 0) for each in ast.walk(last)):
+            break
+        call = last.value if isinstance(last, ast.Expr) else None
+        if isinstance(call, ast.Call) and main.resolve(call.func) is asyncio.gather:  # Its tasks never start.
+            raise WorkflowInvalid(MissingAwait("gather").message, main.file, call.lineno)
     for source in sites.sources:
         flow = _Flow(source)
         for call in flow.calls:
