@@ -208,7 +208,7 @@ def _report_client_error(error: Exception) -> int:
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
         click.echo("Error: an argument or an environment variable is not valid UTF-8", err=True)
         return exits.USAGE
-    if isinstance(error, ValueError) and str(error).startswith("Out of range float"):  # From `json.dumps`.
+    if isinstance(error, ValueError) and "NaN and infinity cannot be sent" in str(error):
         click.echo(
             "Error: a number in the input exceeds the maximum of 1.8e308; for a workflow, "
             "`thaiyyal-node validate FILE` shows its line",

@@ -29,10 +29,10 @@ from thaiyyal import files, workflows
 from thaiyyal._transport.values import for_receiver
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of
 from thaiyyal.models import ExecutionFailed, parse_execution
-from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.call_sites import step_declaration
 from thaiyyal.workflows.declarations import declaration_of
-from thaiyyal.workflows.stored_values import load_value
+from thaiyyal.workflows.values.arrivals import refusal_of
+from thaiyyal.workflows.values.stored import load_value
 
 __all__ = ["Call", "ExecutionHandle", "HttpResponse", "Workflows"]
 

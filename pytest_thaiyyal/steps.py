@@ -44,7 +44,7 @@ from thaiyyal.host.channel import pack_body, pack_failure
 from thaiyyal.host.wire import Failure
 from thaiyyal.testing import Context
 from thaiyyal.workflows.declarations import EXACT_RESULT
-from thaiyyal.workflows.stored_values import load_inputs, stored_result
+from thaiyyal.workflows.values.stored import load_inputs, stored_result
 
 T = TypeVar("T")
 _ENGINE: Final = ("pytest_thaiyyal.", "thaiyyal.")

@@ -1,6 +1,6 @@
 """Checks inputs and signals against the JSON Schemas in the `types` of a code workflow.
 
-`deploy` derives the schemas from the function's annotations (thaiyyal/workflows/arrivals.py). They use only the
+`deploy` derives the schemas from the function's annotations (thaiyyal/workflows/values/arrivals.py). They use only the
 keywords of `Schema`. The check runs on the leader, so it evaluates no pattern, fetches no reference, and limits its
 work. If it cannot decide, it accepts the value, because the function converts the value anyway.
 """

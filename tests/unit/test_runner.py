@@ -231,7 +231,7 @@ def test_every_file_with_an_endurance_version_is_in_an_endurance_run(known):
 
 def test_the_suites_name_only_tests_sources_and_programs_that_exist(known):
     recipes = " ".join(
-        re.findall(r"^  ([\w |-]+)\) ", (ROOT / "tests/runner/install.sh").read_text(), re.M)
+        re.findall(r"^  ([\w. |-]+)\) ", (ROOT / "tests/runner/install.sh").read_text(), re.M)
     ).split()
     for suite in known.values():
         assert set(suite.needs) <= set(recipes)

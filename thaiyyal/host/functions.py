@@ -9,11 +9,11 @@ from typing import Any, Final, cast
 
 from thaiyyal.host.steps import HostStepCall, current_call
 from thaiyyal.workflows import registered
-from thaiyyal.workflows.arrivals import refusal_of
 from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.inspection import replay
-from thaiyyal.workflows.supplied_results import result_refusal
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
+from thaiyyal.workflows.values.arrivals import refusal_of
+from thaiyyal.workflows.values.supplied_results import result_refusal
 
 
 def _capture_output(run: FunctionRun) -> None:

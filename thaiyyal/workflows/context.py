@@ -19,10 +19,10 @@ from thaiyyal.workflows.call_sites import CallSite, step_declaration, step_signa
 from thaiyyal.workflows.declarations import EXACT_RESULT, declaration_of
 from thaiyyal.workflows.durations import sleep_seconds
 from thaiyyal.workflows.function_run import FunctionRun
-from thaiyyal.workflows.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.guards import unguarded
-from thaiyyal.workflows.stored_values import dump_arguments, refuse_masked, stored_copy
+from thaiyyal.workflows.tasks.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.undo_policies import prepare_compensation
+from thaiyyal.workflows.values.stored import dump_arguments, refuse_masked, stored_copy
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

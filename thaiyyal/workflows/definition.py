@@ -8,14 +8,14 @@ from typing import Any, Final
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.contract.introspection import describe_parameters
 from thaiyyal.contract.type_hints import Json
-from thaiyyal.workflows.annotation_checks import check_annotations
-from thaiyyal.workflows.arrivals import declared_types
 from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.sources import source_text
 from thaiyyal.workflows.undo_policies import compensation_data, problem_of_signatures, write_data
 from thaiyyal.workflows.unused_results import check_awaits
+from thaiyyal.workflows.values.annotation_checks import check_annotations
+from thaiyyal.workflows.values.arrivals import declared_types
 
 source_chars_max: Final = 256 * 1024
 """The maximum length of the source files that a definition includes for display. Further files are left out."""

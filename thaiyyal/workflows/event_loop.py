@@ -17,8 +17,8 @@ from thaiyyal.workflows.errors import NondeterminismError
 if TYPE_CHECKING:
     from thaiyyal.workflows.call_sites import CallSite
     from thaiyyal.workflows.durable_timers import DurableTimers
-    from thaiyyal.workflows.task_activity import TaskActivity
-    from thaiyyal.workflows.task_supervisor import TaskSupervisor
+    from thaiyyal.workflows.tasks.activity import TaskActivity
+    from thaiyyal.workflows.tasks.supervisor import TaskSupervisor
 
 
 class LoopOwner(Protocol):
@@ -83,7 +83,7 @@ class _OrderedFuture(_ReportingFuture):
 
 
 class WorkflowTask(asyncio.Task[Any]):
-    """A task that is hashed like `_OrderedFuture`. task_activity.py maintains its attributes."""
+    """A task that is hashed like `_OrderedFuture`. tasks/activity.py maintains its attributes."""
 
     location = ""  # the source line that started it
     is_discarded = False  # The source shows that no code can await it.

@@ -19,7 +19,6 @@ from typing import Any, Final, NoReturn
 
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
-from thaiyyal.workflows.arrivals import set_aside_bad_starts
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -27,12 +26,13 @@ from thaiyyal.workflows.durable_timers import DurableTimers
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
-from thaiyyal.workflows.generated_values import GeneratedValues
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
-from thaiyyal.workflows.stored_values import stored_result
-from thaiyyal.workflows.task_activity import SIGNAL_TYPE, TaskActivity
-from thaiyyal.workflows.task_supervisor import TaskSupervisor
+from thaiyyal.workflows.tasks.activity import SIGNAL_TYPE, TaskActivity
+from thaiyyal.workflows.tasks.supervisor import TaskSupervisor
+from thaiyyal.workflows.values.arrivals import set_aside_bad_starts
+from thaiyyal.workflows.values.generated import GeneratedValues
+from thaiyyal.workflows.values.stored import stored_result
 
 RESULT, FAILURE, STOPPED, CANCELLATION = range(4)
 NOT_DETERMINISTIC: Final = "the function is not deterministic, or its code has changed"

@@ -29,7 +29,7 @@ from thaiyyal.contract.conversion.shapes import ARRAYS, MAPPINGS, Shape, shape_o
 from thaiyyal.step_types import StepFailed, UserStepType
 from thaiyyal.workflows.call_sites import CallSite, fixed_fields
 from thaiyyal.workflows.guards import unguarded
-from thaiyyal.workflows.stored_values import stored_copy
+from thaiyyal.workflows.values.stored import stored_copy
 
 _CREDENTIAL_NAME: Final = re.compile(
     r"secret|passw|passphrase|credential|apikey|(?:^|_)(?:key|token|auth|authorization|pwd|pass|dsn)s?(?:_|$)",

@@ -118,7 +118,7 @@ class HostManager:
         return await self._ask_function(pin, tenant, workflow, step, "replay", *arguments)
 
     async def check_types(self, pin: str, tenant: str, workflow: str, subject: object, value: Any) -> Any:
-        """Convert a signal, a result or inputs in the host of a function. See thaiyyal/workflows/arrivals.py."""
+        """Convert a signal, a result or inputs in the host of a function. See thaiyyal/workflows/values/arrivals.py."""
         return await self._ask_function(
             pin, tenant, workflow, workflow, "check_types", workflow, subject, value
         )

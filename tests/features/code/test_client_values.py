@@ -19,10 +19,10 @@ from tests.support.typed_values import fingerprint, source_of
 from thaiyyal import ApiError, Start
 from thaiyyal._transport.values import for_receiver
 from thaiyyal.files import to_json
-from thaiyyal.workflows.arrivals import declared_types
 from thaiyyal.workflows.declarations import declaration_of
 from thaiyyal.workflows.definition import definition_of
 from thaiyyal.workflows.errors import WorkflowInvalid
+from thaiyyal.workflows.values.arrivals import declared_types
 
 SHOP = """\
 from dataclasses import dataclass

@@ -9,11 +9,12 @@ import pytest
 from tests.support.findings import findings_of
 from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import CodeDriver
-from thaiyyal.workflows import guards, registered, stored_values
+from thaiyyal.workflows import guards, registered
 from thaiyyal.workflows.definition import definition_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.values import stored
 
 
 def main_with(*lines, before=""):
@@ -341,7 +342,7 @@ def test_unions_named_tuples_and_derived_fields_keep_their_types(drive):
 
 
 def test_an_argument_that_is_too_large_fails_with_its_line(drive, monkeypatch):
-    monkeypatch.setattr(stored_values, "bytes_max", 1000)
+    monkeypatch.setattr(stored, "bytes_max", 1000)
     d = drive(main_with("await ctx.call(write, 'x' * 1000)"))
     d.begin()
     d.run()

@@ -4,7 +4,7 @@ import ast
 
 import pytest
 
-from thaiyyal.workflows.task_handles import TaskHandles
+from thaiyyal.workflows.tasks.handles import TaskHandles
 
 
 def may_be_awaited(body, outside=""):

@@ -158,3 +158,12 @@ def test_a_built_in_step_never_gets_asterisks_for_a_secret(drive):
 def test_deployment_refuses_an_annotation_whose_values_cannot_be_stored(drive, signature, message):
     with pytest.raises(WorkflowInvalid, match=message):
         drive(main_with("await ctx.call(send, 1)", before=f"    @step_type\n    def send{signature}: ..."))
+
+
+@pytest.mark.parametrize(("version", "expected"), [(1, "str"), (2, "HttpUrl")])
+def test_a_stored_function_still_gets_the_text_of_a_pydantic_type(load, version, expected):
+    load("import pydantic\n@workflow\nasync def main(ctx, url: pydantic.HttpUrl): return type(url).__name__")
+    d = CodeDriver()
+    d.definitions["main"]["nodes"][0]["data"]["version"] = version
+    d.begin(url="https://example.com")
+    assert d.result() == expected

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -18,7 +19,9 @@ def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, mo
     created = json.loads(CliRunner().invoke(new_command, ["help-desk", "--json"]).stdout)
     assert created["package"] == "help-desk-steps"
     assert sorted(created["files"]) == sorted(map(str, Path("help-desk").iterdir()))
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
+    (libraries := tmp_path / "libraries").mkdir()  # It has only the library that a host has.
+    (libraries / "msgspec").symlink_to(Path(msgspec.__file__).parent)
+    environment = {**os.environ, "PYTHONPATH": f"{Path(__file__).parents[3]}{os.pathsep}{libraries}"}
     done = subprocess.run(
         [sys.executable, "-S", "-m", "unittest"],
         cwd="help-desk",

@@ -33,7 +33,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "sessions_max": "Suspended functions in one host process; the longest idle one is discarded",
             "session_idle_s": "Idle time after which a suspended function is discarded; it is replayed when needed",
         },
-        "thaiyyal.workflows.task_activity": {
+        "thaiyyal.workflows.tasks.activity": {
             "cut_offs_max": "Source lines at which unfinished tasks are reported when a function ends or restarts"
         },
         "thaiyyal.workflows.definition": {

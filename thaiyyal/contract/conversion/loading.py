@@ -58,8 +58,11 @@ ERRORS: Final = (msgspec.ValidationError, TypeError, ValueError, ArithmeticError
 _USER_ERRORS: Final = (*ERRORS, AttributeError, LookupError, AssertionError, StepFailed)
 _LOCATION: Final = re.compile(r" - at (?:`key` in )?`\$([^`]*)`")
 _MSGSPEC_WORD: Final = re.compile(r"(?:Expected|Invalid|Object|Number) [a-z`U]")
-Strictness = bool | Literal["types"]
-"""The value `types` checks types, but not the constraints and validators of `Annotated`."""
+Strictness = bool | Literal["types", "standard types"]
+"""The value `types` checks types, but not the constraints and validators of `Annotated`.
+
+`standard types` also leaves the data of Pydantic's own types, such as `HttpUrl`, as it is.
+"""
 
 
 def load(data: Any, hint: Any, name: str = "", *, strict: Strictness = True) -> Any:
@@ -131,7 +134,7 @@ def _call_hook(hook: Any, data: Any) -> Any:
 def msgspec_type(shape: Shape, strict: Strictness) -> Any:
     """Translate a shape. The result is `Any` if the data needs no conversion, or if its type is unknown."""
     kind = _unconstrained_type(shape, strict)
-    if (shape.rules and strict is True) or (shape.is_pydantic_type and strict):
+    if (shape.rules and strict is True) or (shape.is_pydantic_type and strict in (True, "types")):
         convert = partial(validated, shape, partial(_convert, kind=kind))
         return Hook(shape.name, (), {"shape": shape, "convert": convert})
     return kind

@@ -3,7 +3,7 @@
 `bind_inputs` has already checked the inputs that are readable. This module checks signals and the values that are
 encrypted or large, and asks the workflow's code about the types that a schema cannot describe. If a value cannot be
 read, or the code does not respond, the value is accepted. The function then rejects it
-(thaiyyal/workflows/arrivals.py).
+(thaiyyal/workflows/values/arrivals.py).
 """
 
 from __future__ import annotations

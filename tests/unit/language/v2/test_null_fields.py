@@ -116,7 +116,13 @@ def outcome(kind: str, data: dict[str, Any]) -> Any:
         return error.code, error.text
 
 
-OPTIONAL = [(kind, field) for kind, shape in SHAPES.items() for field in shape.fields if not field.required]
+# Only deployment writes a `code` step.
+OPTIONAL = [
+    (kind, field)
+    for kind, shape in SHAPES.items()
+    for field in shape.fields
+    if not field.required and kind != "code"
+]
 
 
 @pytest.mark.parametrize(("kind", "field"), OPTIONAL, ids=lambda value: getattr(value, "name", value))

@@ -14,7 +14,7 @@ from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.errors import CallFailed
 from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested, causes, failure_of, first_member
-from thaiyyal.workflows.task_lines import task_lines
+from thaiyyal.workflows.tasks.lines import task_lines
 
 
 class TaskSupervisor:

@@ -12,9 +12,9 @@ from weakref import WeakKeyDictionary
 from thaiyyal.workflows.call_sites import CallSite, CallSites
 from thaiyyal.workflows.event_loop import WorkflowLoop, WorkflowTask
 from thaiyyal.workflows.failures import RestartRequested
-from thaiyyal.workflows.forgotten_awaits import ForgottenAwaits
-from thaiyyal.workflows.held_signals import HeldSignals
-from thaiyyal.workflows.task_lines import task_lines
+from thaiyyal.workflows.tasks.forgotten_awaits import ForgottenAwaits
+from thaiyyal.workflows.tasks.held_signals import HeldSignals
+from thaiyyal.workflows.tasks.lines import task_lines
 
 SIGNAL_TYPE: Final = "wait_signal"
 cut_offs_max: Final = 20

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from thaiyyal.workflows.call_sites import CallSites
 from thaiyyal.workflows.sources import FunctionNode, last_name, source_text
-from thaiyyal.workflows.task_handles import TaskHandles
+from thaiyyal.workflows.tasks.handles import TaskHandles
 
 _TASK_STARTERS: Final = ("create_task", "ensure_future", "Task", "gather", "shield")
 

@@ -91,10 +91,10 @@ def stored_result(function: Callable[..., Any], value: Any, exact_result: str) -
     return stored_copy(data, what)
 
 
-def load_value(data: Any, hint: Any, name: str, *, is_checked: bool) -> Any:
+def load_value(data: Any, hint: Any, name: str, *, is_checked: bool, version: int = 2) -> Any:
     """Restore a value, or raise `ConversionError`. Unless it `is_checked`, plain data need not have its type."""
     try:
-        return load(data, hint, name, strict=is_checked or "types")
+        return load(data, hint, name, strict=is_checked or ("types" if version > 1 else "standard types"))
     except ConversionError:
         if is_checked:
             raise

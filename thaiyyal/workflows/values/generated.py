@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.conversion.completion import Additions, completed, load_repeatably, may_generate
 from thaiyyal.workflows.guards import unguarded
-from thaiyyal.workflows.stored_values import load_inputs, load_value, stored_copy
+from thaiyyal.workflows.values.stored import load_inputs, load_value, stored_copy
 
 
 class GeneratedValues:
@@ -23,7 +23,8 @@ class GeneratedValues:
 
     def __init__(self, request: Mapping[str, Any], received: Callable[[], int]) -> None:
         self._received: Final = received
-        self._is_recording: Final = request.get("version", 1) > 1  # It needs feature level 21.
+        self._version: Final[int] = request.get("version", 1)
+        self._is_recording: Final = self._version > 1  # It needs feature level 21.
         self._recorded: Final = {each["key"]: each["fields"] for each in request.get("generated", ())}
         self._before: Final = {each["key"]: each["fields"] for each in request.get("generated_before", ())}
         self._occurrences: Final[Counter[str]] = Counter()
@@ -36,7 +37,7 @@ class GeneratedValues:
         `source` names the step, signal or workflow that the data belongs to, unless it is an input.
         """
         if not self._is_recording or not may_generate(hint):
-            return load_value(data, hint, name, is_checked=is_checked), data
+            return load_value(data, hint, name, is_checked=is_checked, version=self._version), data
         text = json.dumps([source, name, data], sort_keys=True, default=_described)
         digest = hashlib.sha256(text.encode()).hexdigest()[:32]
         self._occurrences[digest] += 1
