@@ -208,7 +208,9 @@ def _report_client_error(error: Exception) -> int:
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
         click.echo("Error: an argument or an environment variable is not valid UTF-8", err=True)
         return exits.USAGE
-    if isinstance(error, ValueError) and "NaN and infinity cannot be sent" in str(error):
+    if isinstance(error, ValueError) and any(
+        each in str(error) for each in ("Out of range float", "NaN and infinity")
+    ):
         click.echo(
             "Error: a number in the input exceeds the maximum of 1.8e308; for a workflow, "
             "`thaiyyal-node validate FILE` shows its line",

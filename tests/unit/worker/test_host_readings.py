@@ -40,7 +40,7 @@ async def test_contents_of_strings_and_files_do_not_count_as_values():
 
 async def test_a_message_of_too_many_values_becomes_a_text_with_its_files_and_times():
     many = [""] * message_values_max
-    _, got, *_, problem, _ = unpack((await sent(["\\", b"\0", datetime(2026, 1, 1, tzinfo=UTC), many]))[0])
+    _, got, *_, problem = unpack((await sent(["\\", b"\0", datetime(2026, 1, 1, tzinfo=UTC), many]))[0])
     assert "message_values_max" in problem
     assert from_json(got) == ["\\", b"\0", "2026-01-01T00:00:00+00:00", many]
 
