@@ -16,7 +16,15 @@ from typing import Any, Final, NamedTuple
 from thaiyyal.contract.conversion.comparison import difference, fields_of, is_same
 from thaiyyal.contract.conversion.dumping import dump, to_data
 from thaiyyal.contract.conversion.loading import input_names
-from thaiyyal.contract.conversion.shapes import ARRAYS, MAPPINGS, ConversionError, Shape, is_model, shape_of
+from thaiyyal.contract.conversion.shapes import (
+    ARRAYS,
+    JSON_SCALARS,
+    MAPPINGS,
+    ConversionError,
+    Shape,
+    is_model,
+    shape_of,
+)
 
 Path = tuple[str | int, ...]
 Additions = Sequence[Sequence[Any]]
@@ -38,7 +46,7 @@ class _Field(NamedTuple):
 
 def may_generate(hint: Any) -> bool:
     """Return whether loading this type runs a factory, a validator or a `__post_init__`."""
-    return _may_generate(shape_of(hint))
+    return hint not in JSON_SCALARS and _may_generate(shape_of(hint))
 
 
 @lru_cache(4096)
