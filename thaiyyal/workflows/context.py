@@ -22,7 +22,12 @@ from thaiyyal.workflows.function_run import FunctionRun
 from thaiyyal.workflows.guards import unguarded
 from thaiyyal.workflows.tasks.gathered_calls import watch_gathered_call
 from thaiyyal.workflows.undo_policies import prepare_compensation
-from thaiyyal.workflows.values.stored import dump_arguments, refuse_masked, stored_copy
+from thaiyyal.workflows.values.stored import (
+    dump_arguments,
+    refuse_changing_records,
+    refuse_masked,
+    stored_copy,
+)
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -190,7 +195,10 @@ class WorkflowContext:
         arguments = {"workflow_id": workflow, "inputs": kwargs}
         inputs = self._dump(function, kwargs, workflow)
         exact = None if inputs is None else arguments | {"inputs": inputs | {EXACT_RESULT: True}}
-        return self._await(self._prepare("child", "sub_workflow", arguments, exact), function, "value")
+        call = self._prepare("child", "sub_workflow", arguments, exact)
+        if function is None and self._run.version > 1:
+            refuse_changing_records(kwargs, "", workflow)
+        return self._await(call, function, "value")
 
     def restart(self, /, **inputs: Any) -> NoReturn:
         """End this execution, and start a new one with an empty history. Inputs that are not given stay the same.

@@ -167,3 +167,27 @@ def test_a_stored_function_still_gets_the_text_of_a_pydantic_type(load, version,
     d.definitions["main"]["nodes"][0]["data"]["version"] = version
     d.begin(url="https://example.com")
     assert d.result() == expected
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ("Gross(10000)", "given.0: it would be restored with other values"),
+        ("Job(dry_run=True)", "given.0: it would be restored with other values"),
+        ("Job(quantity=5)", "given.0: it would be restored with other values"),
+        ("Job()", "[{'Quantity': 1}]"),
+        ("Group(['a'])", "[{'members': ['a']}]"),
+    ],
+)
+def test_a_child_that_is_named_by_its_id_never_gets_a_changed_record(drive, value, expected):
+    before = """
+    class Job(pydantic.BaseModel):
+        quantity: int = pydantic.Field(1, serialization_alias="Quantity")
+        dry_run: bool = pydantic.Field(False, exclude=True)
+    @workflow
+    async def part(ctx, given): return repr(given)
+    """
+    d = drive(main_with(f'return await ctx.child("part", given=[{value}])', before=before))
+    d.begin()
+    d.run()
+    assert expected in (d.root.error.message if d.root.error else d.result())

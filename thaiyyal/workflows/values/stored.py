@@ -5,13 +5,16 @@ A function of version 1 sends plain data, and accepts a string, a number or a bo
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 from collections.abc import Callable, Mapping
 from functools import cache
 from itertools import chain
 from typing import Any, Final
 
-from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, to_data
+from thaiyyal.contract.conversion import ConversionError, dump, hints_of, is_same, load, to_data
+from thaiyyal.contract.conversion.comparison import fields_of
+from thaiyyal.contract.conversion.shapes import is_model
 from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.invocation import hint_of
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
@@ -72,6 +75,28 @@ def refuse_masked(arguments: Mapping[str, Any], stored: Mapping[str, Any], targe
             to_data(arguments)
     except ConversionError as error:
         raise _not_storable(f"an argument of {target}", error) from None
+
+
+def refuse_changing_records(value: Any, path: str, target: str) -> None:
+    """Raise `StepFailed` if a child that is named by its ID would restore a record of its plain inputs differently."""
+    if fields_of(value) is None:
+        parts = (
+            value.items()
+            if isinstance(value, Mapping)
+            else enumerate(value)
+            if isinstance(value, list | tuple)
+            else ()
+        )
+        for key, each in parts:
+            refuse_changing_records(each, f"{path}.{key}", target)
+        return
+    with unguarded(), contextlib.suppress(ConversionError):  # The child would refuse such data itself.
+        restored = load(plain := unpack(pack(value)), type(value))
+        if not is_same(unpack(pack(restored)), plain) or (
+            is_model(type(value)) and fields_of(restored) != fields_of(value)
+        ):
+            advice = "it would be restored with other values; name the child by its function, or pass a dict"
+            raise _not_storable(f"an input of {target}", ConversionError(path, advice))
 
 
 def stored_result(function: Callable[..., Any], value: Any, exact_result: str) -> Any:
