@@ -213,6 +213,7 @@ class NodeSettings:
                 proxies=proxies,
                 user=runner_user,
                 resources=resources or {},
+                has_fixed_slots=bool(slots),
             ),
             coordinator=with_limits(
                 CoordinatorSettings(

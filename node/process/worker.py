@@ -152,6 +152,7 @@ class NodeWorker:
         self._limits: tuple[SharedLimit, ...] = (
             self.pool.sandboxes.limit,
             hosts.limit,
+            *([] if self.pool.packages is None else [self.pool.packages.limit]),
             access_broker.connection_limit,
         )
         if default is not None:

@@ -140,6 +140,14 @@ class LogLine(Struct, frozen=True, array_like=True):
 # ---- node -> runner (a ticket is the pool's increasing ID for one assignment to one runner)
 
 
+class PackageSetup(Struct, frozen=True):
+    """The package that a runner imports."""
+
+    pin: str
+    folder: str
+    needs_modules: bool  # The plans also have steps from `--load`.
+
+
 class RunnerSettings(Struct, frozen=True):
     """First message to a runner: everything that it needs to know about its node."""
 
@@ -162,6 +170,8 @@ class RunnerSettings(Struct, frozen=True):
     # In a sandbox: the descriptor over which the runner passes its sockets to the node.
     handoff_fd: int = msgspec.field(default=-1, name="hatch")
     task_transform: str = ""  # a subclass of `TaskTransform`, as `module:Class`
+    package: PackageSetup | None = None
+    is_template: bool = False  # If it can, it forks runners and runs no tasks.
 
     @property
     def is_sandboxed(self) -> bool:
@@ -209,7 +219,9 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     - `links`: the signer of the execution's signed links, if the task's steps create any.
     - `with_egress_policy`: the tasks whose `http` step needs the access broker's permission to connect.
     - `classified`: the tenant's classification key, and the task's key rows.
-    - `hidden`: (name, text) for the secrets of the task's connection, to redact from its package host's output.
+    - `connections`: the number of the task's connection, and (name, text) for its secrets.
+
+    `is_io` is the same in all messages to one runner, and tells it to run its tasks concurrently.
     """
 
     tasks: list[tuple[int, float, float, Task]]
@@ -219,7 +231,8 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     links: dict[int, LinkSigner] = {}
     with_egress_policy: set[int] = msgspec.field(default=set(), name="ruled")
     classified: dict[int, tuple[bytes, TaskKeys]] = msgspec.field(default={}, name="marked")
-    hidden: dict[int, tuple[tuple[str, str], ...]] = {}
+    connections: dict[int, tuple[int, tuple[tuple[str, str], ...]]] = {}
+    is_io: bool = False
 
 
 class ToStop(Struct, frozen=True, array_like=True, tag=4):
@@ -231,7 +244,7 @@ class ToStop(Struct, frozen=True, array_like=True, tag=4):
 
 
 class ToReturn(Struct, frozen=True, array_like=True, tag=5):
-    """Give back every CPU task that has not started: another runner is idle."""
+    """Tells a runner to send its results, and to give back every task that has not started."""
 
 
 class ToKeys(Struct, frozen=True, array_like=True, tag=6):
@@ -261,7 +274,15 @@ class ToCancelling(Struct, frozen=True, array_like=True, tag=9):
     ticket: int
 
 
-ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToResponse | ToCancelling
+class ToConnection(Struct, frozen=True, array_like=True, tag=10):
+    """Carries a frame about a connection, as in thaiyyal/host/wire.py."""
+
+    kind: int
+    number: int
+    body: bytes
+
+
+ToRunner = ToConnection | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToResponse | ToCancelling
 
 
 # ---- runner -> node
@@ -271,6 +292,7 @@ class FromReady(Struct, frozen=True, array_like=True, tag=1):
     """Reports that the runner has loaded its modules, set its limits, and is ready for tasks."""
 
     step_types: list[str]
+    is_template: bool = False
 
 
 class FromFailed(Struct, frozen=True, array_like=True, tag=2):
@@ -302,6 +324,7 @@ class FromReturned(Struct, frozen=True, array_like=True, tag=6):
     """Returns tasks that this runner will never start, or that have done only repeatable work."""
 
     tickets: list[int]
+    are_synchronous: bool = False  # They must not run beside other tasks.
 
 
 class FromStuck(Struct, frozen=True, array_like=True, tag=7):
@@ -330,8 +353,11 @@ class SegmentKind(Struct, frozen=True, array_like=True):
     # (step, name) that async steps may pass to `ctx.secret`
     secret_hints: tuple[tuple[str, str], ...] = ()
     http_client: str = ""  # the connection name of `http_step`, as written
-    hosted: tuple[str, str, str] | None = None  # (package, connection, connection type) of its last step
+    # (pin, connection of its last step, connection type), if it has steps of a package
+    package: tuple[str, str, str] | None = None
     analytics_steps: tuple[str, ...] = ()  # IDs of the steps that query the analytics tables
+    needs_modules: bool = False  # Its plan has steps from `--load`.
+    is_turn: bool = False  # It runs a workflow function.
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):
@@ -406,9 +432,37 @@ class FromCalls(Struct, frozen=True, array_like=True, tag=40):
     frames: list[tuple[int, int, bytes]]
 
 
+class FromConnection(Struct, frozen=True, array_like=True, tag=41):
+    """Carries a frame about a connection, in the format of `ToConnection`."""
+
+    kind: int
+    number: int
+    body: bytes
+
+
+class FromWorn(Struct, frozen=True, array_like=True, tag=42):
+    """Reports that steps have used up the runner's memory, so that it must be replaced."""
+
+
+class FromForked(Struct, frozen=True, array_like=True, tag=43):
+    """A template's response to a fork request. `pid` is 0 if the fork has failed."""
+
+    pid: int
+
+
+class FromReaped(Struct, frozen=True, array_like=True, tag=44):
+    """Reports the exit status of a runner that a template has forked."""
+
+    pid: int
+    status: int
+
+
 FromRunner = (
     FromReady
-    | FromCalls
+    | FromConnection
+    | FromWorn
+    | FromForked
+    | FromReaped
     | FromFailed
     | FromResults
     | FromHeartbeat

@@ -9,9 +9,9 @@ are:
 - A task that needs a sandbox runs only in a runner with the same permissions (`SandboxPool`).
 - A task with `resources` gets a dedicated runner, sandboxed if necessary, and does not end before that runner has
   exited (node/worker/resource_limits/runners.py).
-- A task with a package step first waits for its package host, and does not end before its call there has ended
-  (node/worker/hosts/tasks.py).
-- The plan determines whether a task is a CPU or an I/O task. Runners report this for each segment.
+- A task with steps of a package runs in a runner that has imported it (`PackageGroups`).
+- A runner runs either CPU tasks, one at a time, or I/O tasks, concurrently. A task is an I/O task if it awaits
+  something, unless its segment has synchronous steps of a package, or has blocked or crashed a runner.
 - When a runner is lost, tasks that certainly did not start are silently reassigned, and the others are reported as
   lost. If the runner was killed because of one task, that task fails with the corresponding error.
 - A runner that `resize` has made surplus gets no new tasks, returns its unstarted ones, and exits when the rest have
@@ -39,13 +39,13 @@ from node.worker.autoscaling.load import LoadMeter
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.access_hints import handle_access_hint
 from node.worker.broker.runner_requests import handle_runner_request
+from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.hosts.manager import HostManager
-from node.worker.hosts.tasks import HostedTasks
 from node.worker.messages import (
     AttemptLoss,
     FromAccessHint,
     FromBrokerRequest,
-    FromCalls,
+    FromConnection,
     FromHeartbeat,
     FromHttpRequest,
     FromLog,
@@ -54,6 +54,7 @@ from node.worker.messages import (
     FromReturned,
     FromRunner,
     FromStuck,
+    FromWorn,
     LogLine,
     LostCode,
     SegmentKind,
@@ -69,25 +70,27 @@ from node.worker.messages import (
 )
 from node.worker.pool_stats import PoolStats
 from node.worker.resource_limits.limiter import ResourceLimiter
+from node.worker.resource_limits.machine import free_memory_share
 from node.worker.resource_limits.runners import LimitedRunners
 from node.worker.sandbox.runners import SandboxPool
 from node.worker.scheduling.assignment import (
     SignalLinkProvider,
     TaskAssigner,
-    TaskBacklog,
     TaskKeySource,
     release,
 )
+from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
 from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer
+from node.worker.scheduling.package_groups import PackageGroups
 from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import FetchPlan, PoolPlanCache
+from node.worker.scheduling.runner_group import RunnerGroup
 from node.worker.scheduling.task_stopper import TaskStopper, outcome_after_runner_loss
 from node.worker.settings import WorkerSettings
 from node.worker.step_log import log_to_logger
 from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
-from node.worker.supervision.supervisor import RunnerSupervisor
 
 OnTraced = Callable[
     [Task, SegmentKind, SegmentResult | AttemptLoss, float, float, Mapping[str, Mapping[str, str | int]]],
@@ -98,6 +101,9 @@ OnTraced = Callable[
 It receives the task, its segment, its result or loss, the Unix times of its assignment and its end, and the span
 attributes of its HTTP requests by step.
 """
+
+_MAINTENANCE_S: Final = 0.25
+_FREE_MEMORY_MIN: Final = 0.1  # With a smaller share, runners are not added for waiting tasks.
 
 _check_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 
@@ -138,8 +144,13 @@ class WorkerPool:
         self._access_broker = access_broker
         self._is_unrestricted = is_unrestricted
         self._on_traced = on_traced
-        self._supervisor = RunnerSupervisor(slots, settings, self)
-        self._runners = self._supervisor.runners
+        self._slots = slots
+        self._hosts = hosts
+        self._default = RunnerGroup(settings, self)
+        self._supervisor = self._default.supervisor
+        self._runners = self._default.runners
+        self._maintenance: asyncio.TimerHandle | None = None
+        self._is_memory_low = False
         describe_package = None if hosts is None else lambda pin: hosts.packages.described(pin)
         self._plans = PoolPlanCache(
             settings, self._runners, fetch_plan, self._plan_is_unavailable, describe_package, self._needs_plan
@@ -151,7 +162,6 @@ class WorkerPool:
             else PendingSecrets(access_broker, self, self._tasks, settings.io_tasks_max)
         )
         self._extra_runners = 0  # runners beyond the slots
-        self._backlog = TaskBacklog()
         # The backlog has tasks from an earlier loop iteration, and the policies may have changed since.
         self._has_waited = False
         self._assigner = TaskAssigner(
@@ -162,14 +172,15 @@ class WorkerPool:
             access_broker=access_broker,
             may_write_until=may_write_until,
             finish=self._finish,
+            connections_of=self._connections_of,
         )
-        self._stopper = TaskStopper(settings, self._all_runners)
+        self._stopper = TaskStopper(settings, self._all_runners, self)
         self._handover = TaskHandover(self._tasks, self._stopper, self._stop)
         self.sandboxes: Final = SandboxPool(
             settings,
             access_broker,
             self,
-            slots=lambda: self._supervisor.count,
+            slots=lambda: self._default.least,
             assign=self._assign,
             again=self._requeue,
             finish=self._finish,
@@ -184,13 +195,11 @@ class WorkerPool:
             finish=self._finish,
             heartbeat=self.on_waiting,
         )
-        self._hosted: HostedTasks | None = None
+        self.packages: PackageGroups | None = None
         if hosts is not None:
             hosts.get_sandbox = self.sandboxes.builder
-            hosts.on_forgotten = lambda pin: self._plans.forget_package(pin, self._all_runners())
-            self._hosted = HostedTasks(
-                hosts, again=self._requeue, finish=self._finish, may_write_until=may_write_until
-            )
+            hosts.on_forgotten = self._forget_package
+            self.packages = PackageGroups(settings, hosts, self, again=self._requeue, finish=self._finish)
         self._output = PoolOutputBuffer(on_results, on_heartbeats, on_logs or log_to_logger)
         self._is_empty = asyncio.Event()
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
@@ -207,8 +216,9 @@ class WorkerPool:
         With `is_lazy`, the pool has no slots until its first task arrives.
         """
         if is_lazy:
-            self._supervisor.resize(0)
-        await self._supervisor.start()
+            self._slots = 0
+        self._default.least = self._slots
+        await self._supervisor.start(self._slots)
 
     async def close(self, *, drain_s: float = 0.0) -> None:
         """Stop all runners. Idempotent.
@@ -228,11 +238,16 @@ class WorkerPool:
                 async with asyncio.timeout(drain_s):
                     await self._is_empty.wait()
         await self._plans.close()
+        self._supervisor.kill_all()
+        if self.packages is not None:
+            await self.packages.close()
         await self._supervisor.close()
         await self._limited_runners.close()
         await self.sandboxes.close()
-        if self._hosted is not None:
-            await self._hosted.hosts.close()
+        if self._hosts is not None:
+            await self._hosts.close()
+        if self._maintenance is not None:
+            self._maintenance.cancel()
         self._stopper.close()
         for dispatch in list(self._tasks.values()):
             self._finish(dispatch, dispatch.lost("pool_closed", "the worker was shut down", started=False))
@@ -248,36 +263,81 @@ class WorkerPool:
 
     @property
     def slots(self) -> int:
-        """The target number of runners, excluding the extra ones that cover waits for secrets."""
-        return self._supervisor.count - self._extra_runners
+        """The number of CPU tasks that may compute at once."""
+        return self._slots
 
     def resize(self, slots: int) -> None:
         """Set the number of runners, without stopping any running task."""
         if slots < 1:
             raise ValueError("a pool needs at least one slot")
-        if self._supervisor.is_closing or slots == self.slots:
+        self._slots, least = slots, slots + self._extra_runners
+        if self._supervisor.is_closing or least == self._default.least:
             return
-        self._supervisor.resize(slots + self._extra_runners)
-        for runner in list(self._runners):
-            if runner.is_leaving:
-                if runner.cpu > 1 and runner.process is not None:
-                    runner.process.send(encode_frame(ToReturn()))
-                self._retire_if_idle(runner)
+        self._default.least = least
+        self._supervisor.resize(least)
+        for runner in self._runners:
+            if runner.is_leaving and runner.cpu > 1 and runner.process is not None:
+                runner.process.send(encode_frame(ToReturn()))
         self._plans.request_pending()
         self._assign_backlogs()
 
     def stop_runners(self) -> None:
         """Stop the shared runners of a pool that is not in use. The next task starts one again."""
-        self._supervisor.resize(0)
-        for runner in list(self._runners):
-            self._retire_if_idle(runner)
+        self._slots = self._default.least = 0
+        for is_io in (True, False):
+            self._supervisor.resize(0, is_io=is_io)
 
     def _retire_if_idle(self, runner: RunnerSlot) -> None:
         """Stop a surplus runner, unless it still has work."""
         if runner.is_sandboxed:
             self.sandboxes.on_tasks_released(runner)
-        elif runner.is_leaving and not runner.tasks and not runner.pending_plans:
-            self._supervisor.retire(runner)
+        elif runner.supervisor is not None and (runner.is_leaving or runner.is_worn):
+            runner.supervisor.release(runner)
+
+    def _groups(self) -> Sequence[RunnerGroup]:
+        """Return the groups that accept tasks."""
+        return (self._default,) if self.packages is None else (self._default, *self.packages.serving.values())
+
+    def _backlogs(self) -> list[TaskBacklog]:
+        return [*(group.backlog for group in self._groups()), *self.sandboxes.backlogs()]
+
+    def on_checked(self) -> None:
+        """Add runners for the tasks that wait."""
+        groups = self._groups()
+        headroom = self._settings.step_processes_max - sum(
+            sum(each.supervisor.counts.values()) for each in groups
+        )
+        for group in groups:  # One group's waiting steps must not keep another from having its slots.
+            least = self._default.least + 1 - sum(group.supervisor.counts.values())
+            headroom -= group.grow(self._default.least, max(least, 0 if self._is_memory_low else headroom))
+            if group.has_extra_runners:
+                self._schedule_maintenance()
+        self._assign_backlogs()
+
+    def _schedule_maintenance(self) -> None:
+        if self._maintenance is None and not self._supervisor.is_closing:
+            self._maintenance = asyncio.get_running_loop().call_later(_MAINTENANCE_S, self._maintain)
+
+    def _maintain(self) -> None:
+        """Stop the runners that are no longer needed. Repeats while there are any that may be stopped."""
+        self._maintenance, now, packages = None, clocks.awake(), self.packages
+        extra = [group for group in self._groups() if group.has_extra_runners]
+        self._is_memory_low = bool(extra) and free_memory_share() < _FREE_MEMORY_MIN
+        for group in extra:
+            group.shrink(now, is_urgent=self._is_memory_low)
+        if packages is not None:
+            packages.maintain(now)
+        if extra or (packages is not None and (packages.serving or packages.leaving or packages.unplaced)):
+            self._schedule_maintenance()
+
+    def _forget_package(self, pin: str) -> None:
+        assert self.packages is not None
+        self._plans.forget_package(pin, self._all_runners())
+        self.packages.forget(pin)
+
+    def _connections_of(self, runner: RunnerSlot) -> ConnectionTable:
+        assert self.packages is not None, "only the steps of packages have connections"
+        return self.packages.connections_of(runner)
 
     def busy(self) -> float:
         """Return the average number of busy runners, excluding those of tasks with `resources`."""
@@ -285,7 +345,7 @@ class WorkerPool:
 
     def demand(self) -> float:
         """Return how many runners would be busy if there were enough of them."""
-        waiting = [each for backlog in (self._backlog, *self.sandboxes.backlogs()) for each in backlog.cpu]
+        waiting = [each for backlog in self._backlogs() for each in backlog.cpu]
         return self._load.demand(clocks.awake(), self._shared_runners(), waiting)
 
     def _all_runners(self) -> list[RunnerSlot]:
@@ -296,7 +356,8 @@ class WorkerPool:
         )
 
     def _shared_runners(self) -> list[RunnerSlot]:
-        return self._runners + self.sandboxes.runners() if self.sandboxes.runners_started else self._runners
+        groups = (*self._groups(), *(() if self.packages is None else self.packages.leaving))
+        return [runner for group in groups for runner in group.runners] + self.sandboxes.runners()
 
     @property
     def outstanding(self) -> int:
@@ -337,7 +398,7 @@ class WorkerPool:
                 f"the worker has {len(tasks)} tasks already (limit: {settings.backlog_max} waiting)",
                 limit="backlog_max",
             )
-        if not self._supervisor.count and frames:
+        if not self._slots and frames:
             self.on_first_task()
         for frame in frames:
             task = frame.task
@@ -376,14 +437,7 @@ class WorkerPool:
                 if self._limited_runners.has_ended(dispatch):
                     continue
                 count += 1
-                is_in_host = dispatch.hosted is not None and dispatch.hosted.is_running
-                if dispatch.hosted is not None:
-                    dispatch.hosted.stop(self._settings.stop_grace_s)
-                self._stopper.abandoned_writes[dispatch.key] = (
-                    code,
-                    reason,
-                    dispatch.runner is not None or is_in_host,
-                )
+                self._stopper.abandoned_writes[dispatch.key] = code, reason, dispatch.runner is not None
                 # Otherwise a stop is already being enforced, and now gets no extension.
                 if dispatch.stop is None:
                     self._stop(dispatch, "cancelled", reason)
@@ -414,33 +468,36 @@ class WorkerPool:
 
     def stats(self) -> PoolStats:
         """Return a snapshot of the pool's statistics. This is cheap."""
-        supervisor, sandboxes, limited, all_runners = (
-            self._supervisor,
-            self.sandboxes,
-            self._limited_runners,
-            self._all_runners(),
+        sandboxes, limited, packages = self.sandboxes, self._limited_runners, self.packages
+        all_runners, runners = self._all_runners(), [each for each in self._runners if not each.is_io]
+        groups = (*self._groups(), *(() if packages is None else packages.leaving))
+        owners = (
+            sandboxes,
+            limited,
+            *([] if packages is None else [packages]),
+            *(each.supervisor for each in groups),
         )
-        processes = [runner.process for runner in self._runners]
+        unplaced = () if packages is None else packages.unplaced.values()
         return PoolStats(
             slots=self.slots,
-            runners_ready=sum(runner.is_ready for runner in self._runners),
-            runner_pids=tuple(process.pid for process in processes if process is not None),
-            backlog=len(self._backlog) + sum(map(len, sandboxes.backlogs())) + len(limited.waiting),
+            runners_ready=sum(runner.is_ready for runner in runners),
+            runner_pids=tuple(runner.process.pid for runner in runners if runner.process is not None),
+            backlog=sum(map(len, (*self._backlogs(), *unplaced))) + len(limited.waiting),
             waiting_for_plan=self._plans.waiting,
             running_cpu=sum(runner.cpu for runner in all_runners),
             running_io=sum(runner.io for runner in all_runners),
             finished=self._finished,
             lost=self._lost,
             handed_again=self._reassigned,
-            runners_started=supervisor.runners_started + sandboxes.runners_started + limited.runners_started,
-            runners_lost=supervisor.runners_lost + sandboxes.runners_lost + limited.runners_lost,
+            runners_started=sum(each.runners_started for each in owners),
+            runners_lost=sum(each.runners_lost for each in owners),
             garbage=self._garbage,
             outstanding_peak=self._outstanding_peak,
-            start_error=supervisor.start_error,
+            start_error=self._supervisor.start_error,
             busy_s=self._busy_us / 1e6,
             walled=len(sandboxes.runners()),
             held=len(limited.runs),
-            hosts=0 if self._hosted is None else len(self._hosted.hosts.pids()),
+            hosts=len(groups) - 1 + (0 if self._hosts is None else len(self._hosts.pids())),
         )
 
     # ---- assignment
@@ -472,9 +529,14 @@ class WorkerPool:
                 dispatch.access_session.on_wait = (
                     None if self._pending_secrets is None else self._pending_secrets.wait_has_changed
                 )
-                is_hosted = kind.hosted is not None and dispatch.frame.size is None
-                if is_hosted and self._hosted is not None and self._hosted.defer_if_needed(dispatch):
-                    return
+        dispatch.is_io = dispatch.frame.size is None and dispatch.profile.is_io
+        packages = self.packages
+        if (
+            dispatch.profile.kind.package is not None
+            and packages is not None
+            and packages.defer_if_needed(dispatch)
+        ):
+            return
         if dispatch.frame.size is not None:
             if self._pending_secrets is None or not self._pending_secrets.defer_if_needed(dispatch):
                 self._limited_runners.take(dispatch)
@@ -487,10 +549,17 @@ class WorkerPool:
                 and not self.sandboxes.take(dispatch, in_front=in_front)
             )
         ):
-            self._backlog.add(dispatch, in_front=in_front)
+            self._backlog_for(dispatch).add(dispatch, in_front=in_front)
+
+    def _backlog_for(self, dispatch: Dispatch) -> TaskBacklog:
+        if dispatch.package is None or self.packages is None:
+            return self._default.backlog
+        if self._maintenance is None:
+            self._schedule_maintenance()
+        return self.packages.backlog_for(dispatch.package, dispatch.frame.tenant)
 
     def _requeue(self, dispatches: list[Dispatch]) -> None:
-        """Route waiting tasks again, because the policies have changed or their package host is ready."""
+        """Route waiting tasks again, because the policies have changed or their package is ready."""
         for dispatch in dispatches:
             self._enqueue(dispatch)
         self._has_waited = True
@@ -504,7 +573,7 @@ class WorkerPool:
         if dispatch.frame.size is not None:
             self._limited_runners.take(dispatch)
         elif not self.sandboxes.take(dispatch):
-            self._backlog.add(dispatch)
+            self._backlog_for(dispatch).add(dispatch)
         self._assign_backlogs()
 
     def on_waiting(self, heartbeat: TaskHeartbeat) -> None:
@@ -516,27 +585,32 @@ class WorkerPool:
 
         Queued tasks are routed again, because they were checked before the store was known to be unavailable.
         """
-        for backlog in (self._backlog, *self.sandboxes.backlogs()):
+        for backlog in self._backlogs():
             self._requeue(backlog.take_all())
         slots, self._extra_runners = self.slots, count
         self.resize(slots or 1)
 
     def _assign_backlogs(self) -> None:
         """Assign queued tasks to runners with free capacity, using one system call per runner."""
-        backlog, sandboxes = self._backlog, self.sandboxes
-        if backlog.cpu or backlog.io:
-            for index, batch in backlog.spread(self._runners, self._settings).items():
-                if self._has_waited and (
-                    sandboxed := [each for each in batch if sandboxes.is_required_for(each)]
-                ):
+        if self._supervisor.is_closing:
+            return
+        sandboxes, has_waited, self._has_waited = self.sandboxes, self._has_waited, False
+        for group in self._groups():
+            backlog, runners = group.backlog, group.runners
+            if not backlog.cpu and not backlog.io:
+                continue
+            for index, batch in backlog.spread(runners, self._settings, self._default.least).items():
+                if has_waited and (sandboxed := [each for each in batch if sandboxes.is_required_for(each)]):
                     batch = [each for each in batch if each not in sandboxed]
                     self._requeue(sandboxed)
-                self._assigner.assign(self._runners[index], batch)
+                self._assigner.assign(runners[index], batch)
             if self._stopper.timer is None:
                 self._stopper.watch()
+            if backlog.cpu or backlog.io:
+                self._has_waited = True
+                group.start_first()
         if sandboxes.ready_lanes:
             sandboxes.assign_backlogs()
-        self._has_waited = bool(backlog.cpu or backlog.io)
 
     def _assign(self, runner: RunnerSlot, batch: list[Dispatch]) -> None:
         self._assigner.assign(runner, batch)
@@ -551,12 +625,7 @@ class WorkerPool:
         if dispatch.runner is not None:
             self._stopper.request_stop(dispatch)
             return
-        hosted = dispatch.hosted
-        if hosted is not None and hosted.is_running:  # its outcome waits for the end of its call
-            return
-        is_deferred = (hosted is not None and hosted.is_waiting) or (
-            self._pending_secrets is not None and self._pending_secrets.forget(dispatch)
-        )
+        is_deferred = self._pending_secrets is not None and self._pending_secrets.forget(dispatch)
         if (
             not is_deferred
             and not self._plans.forget(dispatch)
@@ -576,16 +645,24 @@ class WorkerPool:
         match message:
             case FromResults():
                 self._take_results(runner, message)
-            case FromCalls() if self._hosted is not None:
-                self._hosted.forward_to_hosts(runner, message)
-            case FromPlan():
+            case FromConnection() if runner.process is not None and runner.process.connections is not None:
+                try:
+                    runner.process.connections.on_frame(message.kind, message.number, message.body)
+                except (ValueError, msgspec.MsgspecError) as error:
+                    self.on_garbage(runner, f"an invalid frame about a connection ({type(error).__name__})")
+            case FromPlan() if message.plan_hash in runner.pending_plans:
                 runner.pending_plans.discard(message.plan_hash)
                 for dispatch in self._plans.on_compiled(message):
                     self._enqueue(dispatch)
                 self._assign_backlogs()
                 self._retire_if_idle(runner)
             case FromReturned():
-                self._take_back(runner, message.tickets)
+                for ticket in message.tickets if message.are_synchronous else ():
+                    if (returned := runner.tasks.get(ticket)) is not None and returned.profile is not None:
+                        returned.profile.isolate(is_synchronous=True)
+                self.take_back(runner, message.tickets)
+            case FromWorn():
+                self.on_worn(runner)
             case FromHeartbeat():
                 self._output.take_heartbeat(runner, message)
             case FromLog():
@@ -609,6 +686,14 @@ class WorkerPool:
                     message,
                 )
 
+    def on_worn(self, runner: RunnerSlot) -> None:
+        runner.is_worn = True
+        self._retire_if_idle(runner)
+
+    def on_given_up(self, dispatch: Dispatch, outcome: TaskOutcome) -> None:
+        release(dispatch)
+        self._finish(dispatch, outcome)
+
     def on_garbage(self, runner: RunnerSlot, reason: str) -> None:
         self._garbage += 1
         runner.kill(KillReason("runner_died", f"it sent an invalid message: {reason}"))
@@ -619,8 +704,10 @@ class WorkerPool:
     def on_lost(self, lost: LostRunner) -> None:
         for ticket in sorted(lost.tasks, key=lambda ticket: (ticket != lost.running, ticket)):
             dispatch = lost.tasks[ticket]
-            started = dispatch.has_started(lost.cpu_last_started)
-            dispatch.runner = None
+            started = dispatch.has_started(lost.last_started)
+            if ticket == lost.running and lost.kill_reason is None and dispatch.profile is not None:
+                dispatch.profile.isolate()
+            dispatch.runner = dispatch.handle = None
             dispatch.ticket = 0
             if self._supervisor.is_closing:
                 outcome = dispatch.lost("pool_closed", "the worker was shut down", started=started)
@@ -649,11 +736,13 @@ class WorkerPool:
                 return
             profile = dispatch.profile
             assert profile is not None
-            is_io = profile.kind.is_io
+            is_io = dispatch.is_io
             if not is_io and dispatch.frame.size is None:
                 runner.is_slow = False
                 ran_us += wall_us
                 profile.learn_cost(wall_us)
+            if dispatch.handle is not None and self.packages is not None:
+                self.packages.report_endpoints(dispatch)
             release(dispatch)
             self._finish(dispatch, TaskOutcome(*dispatch.key, result, is_io=is_io))
         self._busy_us += ran_us
@@ -662,7 +751,7 @@ class WorkerPool:
         if runner.is_leaving or runner.is_sandboxed:
             self._retire_if_idle(runner)
 
-    def _take_back(self, runner: RunnerSlot, tickets: list[int]) -> None:
+    def take_back(self, runner: RunnerSlot, tickets: list[int]) -> None:
         returned = [runner.tasks[ticket] for ticket in tickets if ticket in runner.tasks]
         for dispatch in reversed(returned):  # Reversed, so that prepending preserves their order.
             release(dispatch)
@@ -689,10 +778,6 @@ class WorkerPool:
     # ---- delivery
 
     def _finish(self, dispatch: Dispatch, outcome: TaskOutcome) -> None:
-        if dispatch.hosted is not None:
-            if (ending := dispatch.hosted.resolve_outcome(outcome)) is None:
-                return
-            outcome = ending
         if dispatch.frame.size is not None and self._limited_runners.defer_outcome(dispatch, outcome):
             return
         del self._tasks[dispatch.key]

@@ -1,12 +1,13 @@
 """The entry point of a runner process: `python -m node.worker.runner INBOX OUTBOX PAGE FRAME_BYTES_MAX`.
 
-The first three arguments are file descriptors. The runner has several threads, so that no step can block messages from
-the node or the results of other tasks:
+The first three arguments are file descriptors. The process imports the user's code, and usually becomes a template from
+which the runners are forked (node/worker/runtime/fork_server.py). A runner's first tasks decide what kind it is:
 
-- The *reader* receives plans, tasks and stop requests from the node. It runs no steps.
-- The *main thread* runs CPU tasks one at a time in ticket order, without an event loop.
-- The *sender* flushes batched results if the next task takes long.
-- The *I/O thread* (node/worker/runtime/io_tasks.py) starts with the first task that awaits something.
+- A *CPU runner* runs one task at a time in its main thread, in ticket order, so killing it harms no other task. Async
+  steps and connections use an event loop in another thread. A *sender* thread flushes batched results.
+- An *I/O runner* runs its tasks concurrently, on an event loop in its main thread (node/worker/runtime/io_tasks.py).
+
+In both, a *reader* thread receives plans, tasks and stop requests, so that no step can block messages from the node.
 
 The node stops a runner with SIGKILL, without a shutdown message. The runner also exits when the node dies (see
 `confine`) or the inbox closes. A sandboxed runner starts unassigned, and waits to learn whose tasks it will run
@@ -23,7 +24,6 @@ if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
 
 import asyncio
-import contextlib
 import os
 import pkgutil
 import queue
@@ -32,9 +32,10 @@ import socket
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -44,6 +45,7 @@ from node.framing import FrameSplitter, FrameTooLarge
 from node.interpreter import keep_path_from_other_pythons
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult, StepError, Usage
+from node.language.packages.steps import step_types_of
 from node.language.steps.base import Services, Settings
 from node.language.v2 import formats
 from node.values.class_keys import DataErased
@@ -53,7 +55,6 @@ from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayl
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
 from node.worker.data_protection.task_transform import TaskTransform
-from node.worker.hosts.runner_calls import PackageCalls
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
 from node.worker.messages import (
     FromFailed,
@@ -62,9 +63,10 @@ from node.worker.messages import (
     FromResults,
     FromReturned,
     FromStuck,
+    FromWorn,
     RunnerSettings,
-    ToCalls,
     ToCancelling,
+    ToConnection,
     ToForget,
     ToKeys,
     ToPlan,
@@ -84,20 +86,27 @@ from node.worker.python_steps.user_steps import (
 from node.worker.runtime.access_monitor import MonitoredEventLoop, install_access_monitor
 from node.worker.runtime.analytics_client import run_analytics_query
 from node.worker.runtime.attempts import (
+    IO_THREAD,
     AttemptStream,
     RunnerOutbox,
     RunningAttempt,
     capture_logging,
     capture_output,
 )
+from node.worker.runtime.background_loop import BackgroundLoop
+from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
-from node.worker.runtime.usage import peak_memory_bytes, task_input_size
+from node.worker.runtime.usage import is_memory_used_up, peak_memory_bytes, task_input_size
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
-from node.worker.shared_page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
+from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
 from thaiyyal.contract.log_lines import printable
-from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
+from thaiyyal.host.limits import close_all_but, confine, die_with_parent, hand_out_sockets
+from thaiyyal.host.loading import path_for_other_user, reserves_addresses
+
+if TYPE_CHECKING:
+    from node.worker.python_steps.package_code import PackageCode
 
 READ_BYTES: Final = 256 * 1024
 RESULT_BATCH_MAX: Final = 32  # maximum number of results in a batch
@@ -105,13 +114,14 @@ RESULT_BATCH_S: Final = 0.002  # maximum age of a batch, checked between tasks
 RESULTS_LATE_S: Final = 0.01  # If a task runs this long, the sender flushes the batch.
 MEMORY_MEASURED_FROM_US: Final = 2000  # A shorter task uses too little memory to be worth measuring.
 CHILDREN_FROM_US: Final = 100  # A shorter task cannot have started a process.
+THREADS_MAX: Final = 64  # for `asyncio.to_thread`; the threads wait for I/O, so the CPU count is irrelevant
 
 _T = TypeVar("_T")
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class RunnerRuntime:
-    """Runs the tasks of this process. `_run_cpu_tasks` is the main thread, and `_read` the reader thread."""
+    """Runs the tasks of this process. `serve` is the main thread, and `_read` the reader thread."""
 
     def __init__(
         self,
@@ -120,11 +130,11 @@ class RunnerRuntime:
         page: SharedPage,
         segments: SegmentExecutor,
         reaper: RunnerZombieReaper,
-        packages: PackageCalls,
+        package: PackageCode | None,
         transform_type: type[TaskTransform],
     ) -> None:
         self._transform_type = transform_type
-        self._packages = packages
+        self._package = package
         self._settings = settings
         self._reaper = reaper
         self._outbox = outbox
@@ -132,37 +142,40 @@ class RunnerRuntime:
         self._segments = segments
         self._plans: dict[bytes, LoadedPlan] = {}  # owned by the reader thread
         self._encryptors: dict[str, TenantEncryptor] = {}  # by tenant; owned by the reader thread
-        self._cpu_queue: queue.SimpleQueue[RunningAttempt] = queue.SimpleQueue()  # only the reader puts
-        self._cpu_running: RunningAttempt | None = None
+        self._unstarted: dict[
+            int, RunningAttempt
+        ] = {}  # The thread that removes an attempt decides its fate.
+        self._queue: queue.SimpleQueue[RunningAttempt | IoTasks] = queue.SimpleQueue()  # for the main thread
         self._writes: WeakValueDictionary[int, RunningAttempt] = WeakValueDictionary()
-        """Write tasks by ticket. The reader thread flags them directly, because a step may block the event loop."""
-        self._batch: list[tuple[int, bytes, int]] = []  # unsent results of the main thread
+        """The writes by ticket. The reader thread flags them directly, because a step may block the event loop."""
+        self._cpu_running: RunningAttempt | None = None
+        self._batch: list[tuple[int, bytes, int]] = []  # unsent results
         self._batch_lock = threading.Lock()
-        self._has_batch = threading.Event()  # set when a task starts while results are unsent
-        self._io = IoTasks(
-            words=page.words,
-            run_segment=lambda attempt: segments.run(attempt.loaded, attempt.task, attempt.access),
-            finished=self._io_finished,
-            flush=self._flush_io,
-            stuck=lambda ticket: outbox.send(FromStuck(ticket)),
-            returned=lambda ticket: outbox.send(FromReturned([ticket])),
-            stop_grace_s=settings.stop_grace_s,
-            new_event_loop=self._new_io_loop,
-        )
-        self._io_results: list[tuple[int, bytes, int]] = []  # owned by the io thread
+        self._has_batch: threading.Event | None = None  # set when a task starts while results are unsent
+        self._is_worn = False
+        self._io: IoTasks | None = None
+        self._background = BackgroundLoop()
+        self._background.new_event_loop = self._new_event_loop
         self._streams: tuple[AttemptStream, ...] = ()
+        if package is not None:
+            package.attach(outbox, self._background)
 
-    def _new_io_loop(self) -> asyncio.AbstractEventLoop:
+    def _new_event_loop(self) -> asyncio.AbstractEventLoop:
         loop = SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop()
+        loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
         self._reaper.defer_to_loop(loop)
         return loop
 
     def serve(self, inbox: socket.socket, splitter: FrameSplitter, first: list[bytes]) -> NoReturn:
-        """Start the reader and run CPU tasks until the process is ended."""
+        """Start the reader and run tasks until the process is ended."""
         self._streams = capture_output(self._outbox, self._settings.log_line_bytes_max)
         threading.Thread(target=self._read, args=(inbox, splitter, first), name="reader", daemon=True).start()
-        threading.Thread(target=self._send_late, name="sender", daemon=True).start()
-        self._run_cpu_tasks()
+        io = self._run_cpu_tasks()
+        threading.current_thread().name = IO_THREAD
+        try:
+            io.run_forever()
+        finally:
+            exit_with_children(1)
 
     # ---- reader thread
 
@@ -186,8 +199,8 @@ class RunnerRuntime:
         match message:
             case ToTasks():
                 self._accept_tasks(message)
-            case ToCalls():
-                self._packages.receive(message)
+            case ToConnection() if self._package is not None:
+                self._package.on_connection_frame(message)
             case ToPlan():
                 self._load_plan(message)
             case ToForget():
@@ -203,7 +216,9 @@ class RunnerRuntime:
             case ToResponse():
                 self._outbox.broker_client.on_response(message)
             case ToReturn():
-                self._outbox.send(FromReturned([attempt.ticket for attempt in self._take_unstarted()]))
+                self._send_batch()
+                unstarted = [ticket for ticket in list(self._unstarted) if self._unstarted.pop(ticket, None)]
+                self._outbox.send(FromReturned(unstarted))
 
     def _load_plan(self, message: ToPlan) -> None:
         try:
@@ -216,11 +231,15 @@ class RunnerRuntime:
 
     def _accept_tasks(self, message: ToTasks) -> None:
         io: list[RunningAttempt] = []
+        synchronous = []
         has_access = bool(
             message.encrypted or message.secrets or message.tenants or message.links or message.classified
         )
         for ticket, wall_s, start_by, task in message.tasks:
             loaded = self._plans[task.plan_hash]
+            if message.is_io and task.segment in loaded.synchronous:
+                synchronous.append(ticket)
+                continue
             access = self._access(ticket, message, loaded) if has_access else NO_ACCESS
             if access is NO_ACCESS and (
                 (kind := loaded.kinds[task.segment]).python_steps
@@ -229,19 +248,41 @@ class RunnerRuntime:
             ):
                 access = TaskAccess(None, None)  # It records the task's secrets and credentials.
             attempt = RunningAttempt(
-                ticket, wall_s, task, loaded, self._outbox, self._settings, access, start_by
+                ticket, wall_s, task, loaded, self._outbox, self._settings, self._words, access, start_by
             )
             if loaded.plan.segments[task.segment].effect == "write":
                 self._writes[ticket] = attempt
-            if attempt.kind.is_io:
+            if message.with_egress_policy:
                 attempt.has_egress_policy = ticket in message.with_egress_policy
-                if ticket in message.hidden:
-                    access.hide_connection(message.hidden[ticket])
+            if ticket in message.connections and self._package is not None:
+                number, hidden = message.connections[ticket]
+                attempt.connection = self._package.connection(number)
+                if hidden:
+                    access.hide_connection(hidden)
+            self._unstarted[ticket] = attempt
+            if message.is_io:
                 io.append(attempt)
             else:
-                self._cpu_queue.put(attempt)
+                self._queue.put(attempt)
+        if synchronous:
+            self._outbox.send(FromReturned(synchronous, are_synchronous=True))
         if io:
-            self._io.start(io)
+            (self._io or self._become_io_runner()).start(io)
+
+    def _become_io_runner(self) -> IoTasks:
+        loop = self._background.loop = self._new_event_loop()
+        self._io = IoTasks(
+            loop,
+            words=self._words,
+            claim=self._claim,
+            run_segment=lambda attempt: self._segments.run(attempt.loaded, attempt.task, attempt.access),
+            finished=self._finish,
+            flush=self._send_batch,
+            stuck=lambda ticket: self._outbox.send(FromStuck(ticket)),
+            stop_grace_s=self._settings.stop_grace_s,
+        )
+        self._queue.put(self._io)
+        return self._io
 
     def _access(self, ticket: int, message: ToTasks, loaded: LoadedPlan) -> TaskAccess:
         encrypted_for = message.encrypted.get(ticket)
@@ -263,108 +304,110 @@ class RunnerRuntime:
         )
         return TaskAccess(encryptor, secrets, tenant, links, transform)
 
-    def _take_unstarted(self) -> list[RunningAttempt]:
-        """Remove and return the queued CPU tasks. The main thread may start some of them concurrently."""
-        taken: list[RunningAttempt] = []
-        with contextlib.suppress(queue.Empty):
-            while True:
-                taken.append(self._cpu_queue.get_nowait())
-        return taken
-
     def _stop(self, stop: ToStop) -> None:
-        running = self._cpu_running
-        if running is not None and running.ticket == stop.ticket:
-            running.cancelled = True  # If the step ignores this, the node kills the process.
-            self._outbox.broker_client.interrupt_secret_waits(stop)
-            return
-        for attempt in self._take_unstarted():
-            if attempt.ticket == stop.ticket:
-                result = protect_failed_result(attempt, error_result(stop_error(attempt.kind, stop)))
-                self._outbox.send(FromResults([(attempt.ticket, _encode(result), 0)]))
-            else:
-                self._cpu_queue.put(attempt)
-        self._io.request_stop(stop)
+        if (attempt := self._unstarted.pop(stop.ticket, None)) is not None:
+            result = protect_failed_result(attempt, _stopped_result(attempt, stop))
+            self._outbox.send(FromResults([(attempt.ticket, _encode(result), 0)]))
+        elif self._io is not None:
+            self._io.request_stop(stop)
+        elif (attempt := self._cpu_running) is not None and attempt.ticket == stop.ticket:
+            attempt.stop, attempt.cancelled = (
+                stop,
+                True,
+            )  # If the step ignores this, the node kills the process.
+            self._background.cancel(attempt)
         self._outbox.broker_client.interrupt_secret_waits(stop)
 
     # ---- main thread
 
-    def _run_cpu_tasks(self) -> NoReturn:
+    def _claim(self, attempt: RunningAttempt) -> bool:
+        """Return whether the attempt starts now. If it does not, the node is told, or knows already."""
+        if self._unstarted.pop(attempt.ticket, None) is None:
+            return False
+        if self._is_worn or attempt.is_late:
+            self._outbox.send(FromReturned([attempt.ticket]))
+            return False
+        return True
+
+    def _run_cpu_tasks(self) -> IoTasks:
+        """Run CPU tasks. Returns only if this becomes an I/O runner."""
         batch_since = 0.0
         while True:
             if not self._batch:
-                attempt = self._cpu_queue.get()
+                attempt = self._queue.get()
                 batch_since = time.monotonic()
+            elif self._queue.empty():
+                self._send_batch()
+                continue
             else:
-                try:
-                    attempt = self._cpu_queue.get_nowait()
-                except queue.Empty:
-                    self._send_batch()
-                    continue
+                attempt = self._queue.get()
+                if self._has_batch is None:
+                    self._has_batch = threading.Event()
+                    threading.Thread(
+                        target=self._send_late, args=[self._has_batch], name="sender", daemon=True
+                    ).start()
                 if not self._has_batch.is_set():
                     self._has_batch.set()
-            if attempt.is_late:
-                self._outbox.send(FromReturned([attempt.ticket]))
+            if isinstance(attempt, IoTasks):
+                return attempt
+            self._cpu_running = attempt
+            if not self._claim(attempt):
                 continue
-            result = self._run_cpu_task(attempt)
-            with self._batch_lock:
-                self._batch.append(result)
-            if len(self._batch) >= RESULT_BATCH_MAX or time.monotonic() - batch_since > RESULT_BATCH_S:
+            self._run_cpu_task(attempt)
+            if (
+                attempt.has_started_write  # Its result must not be lost if the next task crashes.
+                or len(self._batch) >= RESULT_BATCH_MAX
+                or time.monotonic() - batch_since > RESULT_BATCH_S
+            ):
                 self._send_batch()
 
     def _send_batch(self) -> None:
         with self._batch_lock:
             batch, self._batch = self._batch, []
-        if batch:
-            self._outbox.send(FromResults(batch))
+            if batch:
+                self._outbox.send(FromResults(batch))
 
-    def _send_late(self) -> NoReturn:
+    def _send_late(self, has_batch: threading.Event) -> NoReturn:
         """Flush delayed results. This is the sender thread, which wakes at most once per batch."""
         while True:
-            self._has_batch.wait()
+            has_batch.wait()
             time.sleep(RESULTS_LATE_S)
-            self._has_batch.clear()
+            has_batch.clear()
             self._send_batch()
 
-    def _run_cpu_task(self, attempt: RunningAttempt) -> tuple[int, bytes, int]:
+    def _run_cpu_task(self, attempt: RunningAttempt) -> None:
         words = self._words
-        self._cpu_running = attempt
+        cpu_time_ns = time.process_time_ns if attempt.kind.python_steps else time.thread_time_ns
         current_attempt.set(attempt)
         use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
-        cpu_before = time.thread_time_ns()
+        cpu_before = cpu_time_ns()
         started_ns = time.monotonic_ns()
         words[CPU_STARTED_NS] = started_ns
-        words[CPU_LAST_STARTED] = attempt.ticket
+        words[LAST_STARTED] = attempt.ticket
         words[CPU_TICKET] = attempt.ticket
         try:
             outcome: SegmentResult | BaseException = self._segments.run_now(
-                attempt.loaded, attempt.task, attempt.access
+                attempt.loaded, attempt.task, attempt.access, self._background.wait
             )
         except BaseException as error:  # a step's SystemExit too: the runner goes on
             outcome = error
         self._cpu_running = None
         wall_us = (time.monotonic_ns() - started_ns) // 1000
-        cpu_us = (time.thread_time_ns() - cpu_before) // 1000
-        line = self._report(attempt, outcome, wall_us, cpu_us)
+        cpu_us = (cpu_time_ns() - cpu_before) // 1000
+        self._finish(attempt, outcome, wall_us, cpu_us)
         # Clear this last, so that a result that crashes the runner is also blamed on its task.
         words[CPU_TICKET] = 0
-        return line
 
-    # ---- io thread
-
-    def _io_finished(
+    def _finish(
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int
     ) -> None:
-        if attempt.is_deferred and _may_restart(attempt, outcome):
-            # It is reassigned once the node has the secret.
+        has_failed = isinstance(outcome, SegmentResult) and outcome.error is not None
+        if attempt.is_deferred and has_failed and not attempt.has_started_write:
             self._outbox.send(FromReturned([attempt.ticket]))
             return
-        self._io_results.append(self._report(attempt, outcome, wall_us, cpu_us))
-
-    def _flush_io(self) -> None:
-        results, self._io_results = self._io_results, []
-        self._outbox.send(FromResults(results))
-
-    # ---- main thread and io thread
+        result = self._report(attempt, outcome, wall_us, cpu_us)
+        with self._batch_lock:
+            self._batch.append(result)
 
     def _report(
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int
@@ -375,24 +418,32 @@ class RunnerRuntime:
             end_connections(attempt)
         for stream in self._streams:
             stream.end_line()
-        # The code of a package runs in its host, so it neither starts processes nor uses memory here.
-        own_us = 0 if attempt.kind.hosted is not None and attempt.kind.steps_total == 1 else wall_us
-        if own_us > CHILDREN_FROM_US:
+        if wall_us > CHILDREN_FROM_US:
             self._reaper.check()
         if not isinstance(outcome, SegmentResult):
             outcome = protect_failed_result(attempt, failed_result(attempt, outcome))
-        elif attempt.interrupted is not None and outcome.error is not None:
-            outcome = protect_failed_result(
-                attempt, error_result(stop_error(attempt.kind, attempt.interrupted))
-            )
+        elif (stop := attempt.stop or attempt.interrupted) is not None and (
+            stop.code == "timeout"
+            or attempt.has_seen_stop
+            or (attempt.interrupted is not None and outcome.error is not None)
+        ):  # A stopped step may have returned early with an incomplete result.
+            outcome = protect_failed_result(attempt, _stopped_result(attempt, stop))
         error = outcome.error
         if error is not None:
             attempt.report_merged_heartbeat()
             error = _sanitize_error(error)
+        is_measured = wall_us > MEMORY_MEASURED_FROM_US and (
+            self._io is None or cpu_us > MEMORY_MEASURED_FROM_US
+        )
+        if not self._is_worn and (
+            (error and error.code == "out_of_memory") or (is_measured and is_memory_used_up())
+        ):
+            self._is_worn = True
+            self._outbox.send(FromWorn())
         usage = Usage(
             wall_us,
             cpu_us,
-            peak_memory_bytes() if own_us > MEMORY_MEASURED_FROM_US else 0,
+            peak_memory_bytes() if is_measured else 0,
             task_input_size(attempt.task),
             full_size(outcome.outputs.values()),
             attempt.calls,
@@ -432,19 +483,24 @@ class RunnerRuntime:
 
 
 def _is_write_cancelled() -> bool:
+    """Implement `Services.is_write_cancelled`. If the write may start, record that it does."""
     attempt = current_attempt.get()
-    return isinstance(attempt, RunningAttempt) and attempt.is_write_cancelled
+    assert isinstance(attempt, RunningAttempt)
+    attempt.has_seen_stop = attempt.stop is not None
+    if attempt.is_write_cancelled or attempt.has_seen_stop:
+        return True
+    attempt.has_started_write = True
+    return False
 
 
-def _may_restart(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
-    """Return whether the attempt failed, and certainly did so before its write.
-
-    A step may have handled the missing secret and continued.
-    """
-    if not isinstance(outcome, SegmentResult) or outcome.error is None:
-        return False
+def _stopped_result(attempt: RunningAttempt, stop: ToStop) -> SegmentResult:
+    error = stop_error(attempt.kind, stop)
     is_write = attempt.loaded.plan.segments[attempt.task.segment].effect == "write"
-    return not is_write or outcome.error.node not in (None, attempt.kind.step_id)
+    return error_result(
+        msgspec.structs.replace(error, in_doubt=False)
+        if is_write and not attempt.has_started_write
+        else error
+    )
 
 
 def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
@@ -461,7 +517,7 @@ def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> Seg
 def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResult:
     """Return the result for a segment that raised an exception instead of reporting an error."""
     if attempt.stop is not None:
-        return error_result(stop_error(attempt.kind, attempt.stop))
+        return _stopped_result(attempt, attempt.stop)
     if isinstance(error, ResultLost):
         cause = failed_result(attempt, error.cause).error
         assert cause is not None
@@ -500,29 +556,33 @@ def main() -> None:
     page_descriptor = int(sys.argv[3])
     splitter = FrameSplitter(int(sys.argv[4]))
     settings, further = receive_first(inbox, splitter, RunnerSettings)
-    # Import it before `confine`, because another user may have no permission to read this installation.
+    # Import these before `confine`, because another user may have no permission to read this installation.
     transform_type = (
         pkgutil.resolve_name(settings.task_transform) if settings.task_transform else TaskTransform
     )
+    if settings.package is not None:
+        from node.worker.python_steps.package_code import PackageCode
     if settings.is_sandboxed:
         from node.worker.sandbox import payload_client
 
         close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.handoff_fd})
-    page = SharedPage(page_descriptor)
-    os.close(page_descriptor)
-    outbox = RunnerOutbox(outbox_socket)
-    payload_dir = settings.payload_dir
     if settings.user is not None:
-        formats.preload()  # The other user may have no permission to read this installation.
+        formats.preload()
+    outbox, payload_dir, package = RunnerOutbox(outbox_socket), settings.payload_dir, None
+    folder = indirect_folder = "" if settings.package is None else settings.package.folder
     try:
-        if settings.user is not None and payload_dir:
-            # The path leads through the node's directory, which the other user cannot enter.
-            payload_dir = f"/proc/self/fd/{os.open(payload_dir, os.O_PATH | os.O_DIRECTORY)}"
+        if (
+            settings.user is not None
+        ):  # These paths lead through the node's directory, which the user cannot enter.
+            payload_dir = payload_dir and path_for_other_user(payload_dir)
+            indirect_folder = folder and path_for_other_user(folder)
         confine(
             parent_pid=settings.parent_pid,
             address_space_bytes_max=settings.address_space_bytes_max,
             open_files_max=settings.open_files_max,
             user=None if settings.user is None else settings.user.credentials,
+            reserves_addresses=settings.package is not None
+            and reserves_addresses(settings.package.pin.partition("==")[0], folder),
         )
         sys.path[:] = settings.import_path
         keep_path_from_other_pythons(settings.import_path)
@@ -533,12 +593,30 @@ def main() -> None:
         install_access_monitor(is_sandboxed=settings.is_sandboxed)
         reaper = RunnerZombieReaper()
         reaper.track_subprocesses()
+        descriptors = open_descriptors()
         step_types = load_step_types(settings.load)
+        if settings.package is not None:
+            package = PackageCode(settings.package, folder if os.access(folder, os.R_OK) else indirect_folder)
+        gc.collect()
+        is_template = settings.is_template and can_fork(descriptors)
     except (OSError, StepTypesInvalid) as error:
-        outbox.send(FromFailed(str(error)))
+        outbox.send(FromFailed(printable(str(error))))
         sys.exit(1)
-    gc.collect()
     gc.freeze()
+    if is_template:
+        outbox.send(FromReady([], is_template=True))
+        template_pid = os.getpid()
+        forked = serve_forks(inbox, outbox)
+        die_with_parent(template_pid)
+        inbox.close()
+        outbox_socket.close()
+        os.close(page_descriptor)
+        inbox, outbox_socket = socket.socket(fileno=forked.inbox), socket.socket(fileno=forked.outbox)
+        outbox, page_descriptor = RunnerOutbox(outbox_socket), forked.page
+    for each in (inbox, outbox_socket):
+        each.set_inheritable(False)
+    page = SharedPage(page_descriptor)
+    os.close(page_descriptor)
     outbox.send(FromReady(sorted(step_types)))
     payloads: PayloadExchange | None = RunnerPayloads(Path(payload_dir)) if payload_dir else None
     if settings.is_sandboxed:  # The runner is unassigned until this point.
@@ -547,7 +625,6 @@ def main() -> None:
         payloads = payload_client.SandboxPayloadClient(outbox)
         hand_out_sockets(settings.handoff_fd, setup.ports)
         install_source_tags(setup.ports)
-    packages = PackageCalls(outbox)
     services = Services(
         settings=language,
         now=lambda: datetime.now(UTC),
@@ -557,14 +634,15 @@ def main() -> None:
         secrets={},  # Each task brings its own.
         ask_secret=fetch_step_secret,
         ask_client=fetch_http_connection,
-        call_package=packages,
+        call_package=None if package is None else package.run_turn,
         ask_tables=run_analytics_query,
         digests_inputs=True,
         is_write_cancelled=_is_write_cancelled,
     )
-    runner = RunnerRuntime(
-        settings, outbox, page, SegmentExecutor(services, payloads), reaper, packages, transform_type
+    segments = SegmentExecutor(
+        services, payloads, step_types_of if package is None else package.step_types_of
     )
+    runner = RunnerRuntime(settings, outbox, page, segments, reaper, package, transform_type)
     runner.serve(inbox, splitter, further)
 
 

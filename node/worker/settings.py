@@ -91,20 +91,27 @@ class WorkerSettings:
     held_processes_max: int = 4096
     """Maximum processes and threads of a step with `resources`, on nodes that enforce resource limits with cgroups."""
 
+    has_fixed_slots: bool = False
+    """Whether `--slots` was given. It then also limits the synchronous steps from `--load` that only wait."""
+    step_processes_max: int = 256
+    """Maximum runners on a node. Synchronous steps that wait, for example for the network, get one each."""
+    connection_calls_max: int = 16
+    """Maximum concurrent calls of a synchronous step with a connection, each of which opens it separately."""
+    runner_idle_s: float = 30.0
+    """Idle time after which a runner that was started for a peak is stopped."""
     hosts_max: int = 32
-    """Maximum host processes for step packages on a node. Steps that need another one wait."""
+    """Maximum versions of deployed code that a node has loaded for steps, and separately for triggers. Others wait."""
     host_idle_s: float = 300.0
-    """Idle time after which a package's host process is stopped, or an unused connection is closed."""
+    """Idle time after which the processes of deployed code are stopped, or an unused connection is closed."""
     host_stop_grace_s: float = 2.0
-    """Time that a package call gets to stop before its host process is killed, along with its other calls."""
+    """Time that an async or deployed step gets to stop before its process is killed."""
 
     task_wall_s_max: float = 300.0
     """Time limit for a task without its own timeout. Matches the execution time limit of language version 1."""
     loop_stall_s_max: float = 10.0
-    """Maximum time that an async step may block its runner's event loop, which stalls all I/O there. The step then
-    fails."""
+    """Time beyond its limit after which a task in a blocked runner no longer keeps that runner from being killed."""
     stop_grace_s: float = 0.1
-    """Time that a task gets to stop before its runner is killed, so that an interruption takes at most 0.2 s."""
+    """Time that an abandoned write, or a synchronous step that is not deployed, gets to stop before it is killed."""
     steal_after_s: float = 0.02
     """Run time of a CPU task after which the tasks queued behind it move to idle runners."""
     start_timeout_s: float = 30.0

@@ -16,9 +16,11 @@ PAGE_BYTES: Final = 64
 
 CPU_TICKET: Final = 0  # CPU task that runs now, 0: none. Written after the two below.
 CPU_STARTED_NS: Final = 1
-CPU_LAST_STARTED: Final = 2  # ticket of the newest CPU task that was started; they start in ticket order
+LAST_STARTED: Final = 2  # ticket of the newest task that was started; tasks start in ticket order
 LOOP_TICKET: Final = 3  # I/O task that is running on the event loop now, 0: none
 LOOP_TURN_NS: Final = 4  # when that task was last resumed
+LOOP_DEADLINE_NS: Final = 5  # when that task times out
+CPU_WRITING: Final = 6  # ticket of the newest CPU task whose write has started
 
 
 class SharedPage:

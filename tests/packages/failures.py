@@ -10,7 +10,7 @@ import pytest
 
 from node.coordinator.run.retries.write_errors import may_have_taken_effect
 from node.language.messages import StepError
-from node.worker.hosts.package_errors import hides_possible_write
+from node.worker.python_steps.package_errors import hides_possible_write
 from tests.transcripts import Transcribed
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal.step_types import reported_doubt

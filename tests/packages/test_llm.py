@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.worker.hosts.package_meters import unreported_meters
+from node.worker.python_steps.package_meters import unreported_meters
 from tests.packages.failures import connection_test_error, failing
 from tests.packages.servers.llm import GGUF, LLAMA, llama
 from tests.packages.servers.scripted import ScriptedServer, scripted

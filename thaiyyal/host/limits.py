@@ -41,16 +41,21 @@ def confine(
         os.setresgid(gid, gid, gid)
         os.setresuid(uid, uid, uid)
         os.environ["HOME"] = home
-    _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
+    die_with_parent(parent_pid)
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
-    if os.getppid() != parent_pid:  # the parent died before the signal was armed
-        os.kill(os.getpid(), signal.SIGKILL)
     for kind, wanted in (
         (resource.RLIMIT_DATA if reserves_addresses else resource.RLIMIT_AS, address_space_bytes_max),
         (resource.RLIMIT_NOFILE, open_files_max),
         (resource.RLIMIT_CORE, 0),
     ):
         _lower_limit(kind, wanted)
+
+
+def die_with_parent(parent_pid: int) -> None:
+    """Have the kernel kill this process when its parent exits. Raises `OSError`."""
+    _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
+    if os.getppid() != parent_pid:  # the parent died before the signal was armed
+        os.kill(os.getpid(), signal.SIGKILL)
 
 
 def keep_memory_private() -> None:

@@ -68,7 +68,7 @@ class HostServer:
             case wire.ANSWER if number in self._calls:
                 self._calls[number].requests.resolve(body)
             case wire.KEEP:
-                self._connections[number] = SharedConnection(self._channel, number, *unpack(body))
+                self._connections[number] = SharedConnection(self._channel.send_now, number, *unpack(body))
             case wire.RELEASE:
                 loop.call_soon(self._release, number)  # after the tasks of earlier frames have started
             case wire.REACHED if number in self._connections:

@@ -1,4 +1,4 @@
-"""The shared connections of a host. Each is opened on first use, and reopened after a failure."""
+"""The shared connections of a runner or host. Each is opened on first use, and reopened after a failure."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import asyncio
 import contextlib
 import contextvars
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded, registered
 from thaiyyal.contract.invocation import make_connection
 from thaiyyal.contract.serialization import pack
-from thaiyyal.host.channel import NodeChannel, PendingNodeRequests, pack_failure
+from thaiyyal.host.channel import PendingNodeRequests, pack_failure
 from thaiyyal.host.wire import OPENED, REACH
 
 open_s_max: Final = 60.0
@@ -36,10 +36,16 @@ class SharedConnection:
     `hosts` holds the hosts that the connection has reached.
     """
 
-    def __init__(self, channel: NodeChannel, number: int, type_name: str, fields: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        send_frame: Callable[[int, int, bytes], None],
+        number: int,
+        type_name: str,
+        fields: dict[str, Any],
+    ) -> None:
         self.requests: Final = PendingNodeRequests()
         self.hosts: Final[set[str]] = set()
-        self._channel = channel
+        self._send_frame = send_frame
         self._number = number
         self._type_name = type_name
         self._fields = fields
@@ -60,7 +66,7 @@ class SharedConnection:
         """End one use of an instance. `error` is the exception that ended the use, if any."""
         instance.users -= 1
         if isinstance(error, ConnectionFailed) and instance is self._current:
-            self._channel.send(OPENED, self._number, pack_failure(error))
+            self._send_frame(OPENED, self._number, pack_failure(error))
             self._current = None
         if instance is not self._current and not instance.users:
             task = asyncio.create_task(_close(instance), context=contextvars.Context())
@@ -86,7 +92,7 @@ class SharedConnection:
 
     async def _request_access(self, target: str, port: int | None) -> Any:
         number, response = self.requests.new()
-        self._channel.send_now(REACH, self._number, pack([number, target, port]))
+        self._send_frame(REACH, self._number, pack([number, target, port]))
         return await asyncio.wrap_future(response)
 
     async def _open(self) -> Connection:
@@ -103,7 +109,7 @@ class SharedConnection:
     def _report_open_result(self, task: asyncio.Task[Connection]) -> None:
         error = ConnectionFailed("`open` was cancelled") if task.cancelled() else task.exception()
         if self._current is not None and self._current.task is task:
-            self._channel.send(OPENED, self._number, pack(None) if error is None else pack_failure(error))
+            self._send_frame(OPENED, self._number, pack(None) if error is None else pack_failure(error))
             if error is not None:
                 self._current = None
 

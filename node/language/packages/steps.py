@@ -1,8 +1,10 @@
-"""Turns the steps of a package into step types of the language, which run through `Services.call_package`."""
+"""Turns the steps of a package into step types of the language."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from inspect import iscoroutinefunction
+from typing import Any
 
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription
 from node.language.packages.schema_validation import validate_against_schema
@@ -17,13 +19,16 @@ def step_types_of(package: PackageDescription) -> dict[str, StepType]:
     return {name: step_type_of(package.pin, name, each) for name, each in package.runnable.items()}
 
 
-def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepType:
-    """Build a step type from its description. With an empty pin, it represents a step from `--load`."""
+def step_type_of(
+    pin: str, name: str, described: StepTypeDescription, function: Callable[..., Any] | None = None
+) -> StepType:
+    """Build a step type from its description. With an empty pin, it represents a step from `--load`.
 
-    async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-        if services.call_package is None:
-            text = f"step type {name} belongs to the package {pin}, and runs only on a node"
-            raise StepFailed(text, code="package_missing", retryable=False)
+    `function` is the `StepType.run` of a process that has imported the package. Without it, the step runs through
+    `Services.call_package`.
+    """
+
+    def check(step: Step, inputs: Sequence[Value]) -> None:
         if step.is_exact:  # The function has verified the arguments, whose exact form may not fit the schema.
             pass
         elif inputs and described.input_field:
@@ -31,6 +36,19 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
             _check(name, described, {**(step.data or {}), described.input_field: edge_input})
         elif type(step.data) is dict:  # Otherwise it is `StepData`, which the loader has validated.
             _check(name, described, step.data)
+
+    def run_now(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        assert function is not None
+        check(step, inputs)
+        return function(step, inputs, state, services)
+
+    async def run_async(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        if function is not None:
+            return await run_now(step, inputs, state, services)
+        if services.call_package is None:
+            text = f"step type {name} belongs to the package {pin}, and runs only on a node"
+            raise StepFailed(text, code="package_missing", retryable=False)
+        check(step, inputs)
         return await services.call_package(step, inputs)
 
     parameters = StepParameters(
@@ -48,10 +66,9 @@ def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepTyp
         connection=described.connection,
         repeatable=described.repeatable,
     )
-    function = run_turn if name.startswith(FUNCTION_PREFIX) else run
-    return StepType(
-        name, (), described.effect, function, needs_data=False, parameters=parameters, package=pin
-    )
+    run: Callable[..., Any] = run_async if function is None or iscoroutinefunction(function) else run_now
+    run = run_turn if name.startswith(FUNCTION_PREFIX) else run
+    return StepType(name, (), described.effect, run, needs_data=False, parameters=parameters, package=pin)
 
 
 def _check(name: str, described: StepTypeDescription, data: dict[str, Value]) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from time import perf_counter_ns
@@ -590,8 +590,13 @@ def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:
     return found.digest()
 
 
-def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult:
-    """Synchronously run a segment that is not in `plan.async_segments`."""
+def run_segment_now(
+    plan: Plan,
+    task: Task,
+    services: Services,
+    wait: Callable[[Coroutine[Any, Any, Value]], Value] | None = None,
+) -> SegmentResult:
+    """Run a segment in this thread. One of `plan.async_segments` needs `wait`, which blocks for a coroutine."""
     try:
         run = _SegmentRun(plan, task, services)
     except _WalkAborted as stopped:
@@ -599,9 +604,20 @@ def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult
     except CodecError as error:
         return _unreadable_task_result(error)
     try:
-        for handover in run.walk:
+        handover = next(run.walk, None)
+        while handover is not None and handover.suspend is None:
+            assert wait is not None
+            try:
+                step_result = wait(_await_step(handover, run.state, services))
+            except Exception as raised:  # `_walk` attributes the error to its step.
+                handover = run.walk.throw(raised)
+            else:
+                handover = run.walk.send(step_result)
+        if handover is not None:
             run.walk.close()
             return run.waiting(handover)
+    except StopIteration:
+        pass
     except _WalkAborted as stopped:
         return run.finished(stopped.error, stopped.failure)
     except CodecError as error:

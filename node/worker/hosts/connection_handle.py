@@ -1,4 +1,4 @@
-"""Tracks a connection in a package host, and decides which addresses it may reach."""
+"""Tracks a connection in a runner or package host, and decides which addresses it may reach."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
+from node import clocks
 from node.authorization.hosts import HostInvalid, normalize_host
 from node.values.secret_forms import iter_encoded_forms
 from node.worker.broker.access_broker import AccessSession
@@ -20,7 +21,7 @@ reached_max: Final = 256
 
 @dataclass(eq=False)
 class ConnectionHandle:
-    """The node's record of one connection in one host.
+    """The node's record of one connection in one process.
 
     `access_session` belongs to its most recent user. `reached` has the checked addresses of each (host, port).
     """
@@ -32,6 +33,11 @@ class ConnectionHandle:
     users: int = 0
     is_sent: bool = False
     reached: dict[tuple[str, int], list[str]] = field(default_factory=dict)
+
+    def release(self) -> None:
+        """Count one user less."""
+        self.users -= 1
+        self.used_at = clocks.awake()
 
     @cached_property
     def hidden(self) -> tuple[tuple[str, str], ...]:

@@ -18,26 +18,19 @@ import msgspec
 
 from node import clocks
 from node.authorization.step_evaluator import StepPermissions
-from node.errors import ThaiyyalError
 from node.worker.broker.access_broker import (
-    AccessBroker,
     AccessSession,
-    StepRefused,
-    is_retryable_broker_error,
 )
-from node.worker.connections.authorizer import EgressAuthorizer
-from node.worker.hosts.connection_handle import ConnectionHandle
-from node.worker.hosts.interfaces import ConnectionProvider, DecryptedConnection, HostFailed
-from node.worker.hosts.leak_detector import SecretLeakDetector
-from node.worker.hosts.output_filter import TEXT_CHARS_MAX, HostOutputFilter
+from node.worker.hosts.connection_table import ConnectionOwner, ConnectionTable
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+from node.worker.hosts.output_filter import TEXT_CHARS_MAX
 from node.worker.hosts.process import HostProcess
 from node.worker.messages import LogLine
 from node.worker.sandbox.builder import SandboxBuilder
 from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
-from node.worker.settings import WorkerSettings
 from node.worker.step_log import WITHHELD, log_to_logger
 from node.worker.supervision.child_process import exit_text
-from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire
 
 if TYPE_CHECKING:
@@ -45,20 +38,20 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("thaiyyal.worker")
 
-_ADDRESS_REQUESTS_MAX: Final = 1024  # pending requests per host
-
 
 class HostKey(NamedTuple):
-    """Identifies a host. Tasks and operations with the same key share one."""
+    """Identifies a host. Operations with the same key share one."""
 
     pin: str
     tenant: str
     rights: StepPermissions | None  # set if the host is sandboxed
-    group: int = 0  # 0 for steps, positive for triggers, negative for a package that is only being checked
+    group: int = (
+        0  # 0 for single operations, positive for triggers, negative for a package that is only being checked
+    )
 
 
 class HostLease:
-    """One use of a host, by a task or by an operation of the node. `number` identifies it in frames."""
+    """One use of a host by an operation of the node. `number` identifies it in frames."""
 
     __slots__ = ("_deadline", "access_session", "handle", "host", "is_running", "number")
 
@@ -68,7 +61,9 @@ class HostLease:
         self.host = host
         self.access_session = session
         self.number = next(host.numbers)
-        self.handle = None if opened is None or session is None else host.handle_for(opened, session)
+        self.handle = (
+            None if opened is None or session is None else host.connections.handle_for(opened, session)
+        )
         self.is_running = False  # The call was sent, and the host has not responded.
         self._deadline: asyncio.TimerHandle | None = None
         host.leases[self.number] = self
@@ -86,11 +81,9 @@ class HostLease:
         """Send the call, preceded by its connection if the host lacks it. The host must be ready."""
         process, handle = self.host.process, self.handle
         assert process is not None
-        if handle is not None and not handle.is_sent:
-            handle.is_sent = True
+        if handle is not None:
             self.host.has_secrets |= bool(handle.opened.secrets)
-            self.host.leak_detector.add(handle.opened.name, handle.hidden)
-            process.send_frame(wire.KEEP, handle.number, pack([handle.opened.type, handle.opened.fields]))
+            self.host.connections.send(handle)
         self.is_running = True
         process.send_frame(kind, self.number, body)
 
@@ -120,18 +113,13 @@ class HostLease:
             self._deadline.cancel()
         host.used_at = clocks.awake()
         if self.handle is not None:
-            self.handle.users -= 1
-            self.handle.used_at = host.used_at
+            self.handle.release()
         if host.is_leaving and not host.leases:
             host.owner.schedule_reconcile()
 
 
-class HostOwner(Protocol):
+class HostOwner(ConnectionOwner, Protocol):
     """The members of `HostManager` that a host uses."""
-
-    settings: WorkerSettings
-    access_broker: AccessBroker
-    connections: ConnectionProvider
 
     def schedule_reconcile(self) -> None: ...
 
@@ -144,7 +132,9 @@ class PackageHost:
         self.owner: Final = owner
         self.numbers: Final = itertools.count(1)
         self.leases: Final[dict[int, HostLease]] = {}
-        self.leak_detector: Final = SecretLeakDetector()
+        self.connections: Final = ConnectionTable(
+            owner, self._send_frame, is_sandboxed=key.rights is not None
+        )
         self.folder: Path | None = None
         self.process: HostProcess | None = None
         self.error: HostFailed | None = None
@@ -153,7 +143,6 @@ class PackageHost:
         self.kill_reason = ""
         self.ready_at = self.used_at = clocks.awake()
         self.eviction_requested_at = self.used_at
-        self._handles: dict[int, ConnectionHandle] = {}  # by `id()` of the opened connection
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._egress_proxy: EgressProxy | None = None
@@ -246,6 +235,7 @@ class PackageHost:
             self._timer.cancel()
         if self._egress_proxy is not None:
             self._egress_proxy.close()
+        self.connections.close()
         for task in self._tasks:
             task.cancel()
         for lease in list(self.leases.values()):
@@ -255,17 +245,11 @@ class PackageHost:
 
     # ---- messages from the host
 
-    def output_filter(
-        self, handle: ConnectionHandle | None, session: AccessSession | None
-    ) -> HostOutputFilter:
-        """Return the filter that sanitizes the host's output for one lease."""
-        return HostOutputFilter(self.leak_detector, self.owner.access_broker, handle, session)
-
     def on_frame(self, kind: int, number: int, body: bytes) -> None:
         if not self.is_ready:
             self._on_loaded(kind, body)
         elif kind >= wire.REACH:
-            self._on_connection_frame(kind, number, body)
+            self.connections.on_frame(kind, number, body)
         elif (lease := self.leases.get(number)) is not None and lease.is_running:
             lease.is_running = kind == wire.SAY
             try:
@@ -292,7 +276,7 @@ class PackageHost:
         assert self._timer is not None
         self._timer.cancel()
         if kind != wire.RESULT:
-            self.kill(self.output_filter(None, None).decode_failure(body).message)
+            self.kill(self.connections.output_filter(None, None).decode_failure(body).message)
         if self.kill_reason or not self._start_egress_proxy():
             return
         self.is_ready = True
@@ -319,7 +303,7 @@ class PackageHost:
             resolver=resolver,
             listeners=listeners,
             sessions=self._access_sessions,
-            checked_addresses=self._addresses_of,
+            checked_addresses=self.connections.addresses_of,
         )
         return True
 
@@ -330,72 +314,8 @@ class PackageHost:
             for each in self.leases.values()
             if each.is_running and each.access_session is not None
         ]
-        return running or [each.access_session for each in self._handles.values()]
+        return running or self.connections.last_users()
 
-    # ---- connections
-
-    def handle_for(self, opened: DecryptedConnection, session: AccessSession) -> ConnectionHandle:
-        """Return the handle for a connection, and count one more user of it."""
-        handle = self._handles.get(id(opened))
-        if handle is None:
-            handle = self._handles[id(opened)] = ConnectionHandle(next(self.numbers), opened, session)
-        handle.users += 1
-        handle.access_session = session
-        return handle
-
-    def release_handles(self, is_wanted: Callable[[ConnectionHandle], bool]) -> None:
-        """Close the unused connections for which `is_wanted` is false."""
-        for key, handle in list(self._handles.items()):
-            if not handle.users and not is_wanted(handle):
-                del self._handles[key]
-                if handle.is_sent and self.process is not None:
-                    self.process.send_frame(wire.RELEASE, handle.number)
-
-    def _addresses_of(self, host: str, port: int) -> list[str] | None:
-        return next(filter(None, (each.addresses_of(host, port) for each in self._handles.values())), None)
-
-    def _on_connection_frame(self, kind: int, number: int, body: bytes) -> None:
-        handle = next((each for each in self._handles.values() if each.number == number), None)
-        if handle is None:
-            return
-        if kind == wire.OPENED:
-            error = (
-                None
-                if body == b"null"
-                else self.output_filter(handle, handle.access_session).decode_failure(body)
-            )
-            self.owner.connections.tell(handle.opened, error)
-        elif len(self._tasks) < _ADDRESS_REQUESTS_MAX:
-            self.run(
-                self._serve_address_request(
-                    handle, *msgspec.convert(unpack(body), tuple[int, str, int | None])
-                )
-            )
-        else:
-            self.kill("it made too many concurrent address requests")
-
-    async def _serve_address_request(
-        self, handle: ConnectionHandle, request_number: int, target: str, port: int | None
-    ) -> None:
+    def _send_frame(self, kind: int, number: int, body: bytes) -> None:
         assert self.process is not None
-        owner, failure = self.owner, None
-        found: object = None
-        try:
-            if port is None:
-                found = owner.connections.reach_path(handle.opened, target)
-            else:
-                authorizer = (
-                    None
-                    if self._egress_proxy is None
-                    else EgressAuthorizer(owner.access_broker, owner.settings)
-                )
-                found = await handle.authorize_endpoint(owner.connections, authorizer, target, port)
-        except ThaiyyalError as error:
-            code = "address_refused" if isinstance(error, StepRefused) else error.code
-            retryable = error.retryable if isinstance(error, HostFailed) else is_retryable_broker_error(error)
-            failure = wire.Failure(
-                error.message, code, retryable, "ConnectionFailed", getattr(error, "field", "")
-            )
-        except ValueError as error:
-            failure = wire.Failure(f"invalid address: {error}", "address_refused", False, "ConnectionFailed")
-        self.process.send_frame(wire.REACHED, handle.number, pack([request_number, found, failure]))
+        self.process.send_frame(kind, number, body)

@@ -17,7 +17,6 @@ from node.errors import ThaiyyalError
 from node.language import codec
 from node.language.packages.descriptions import PackageDescription
 from node.worker.broker.access_broker import AccessBroker, AccessSession
-from node.worker.hosts.connection_handle import ConnectionHandle
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
 from node.worker.hosts.host import HostKey, PackageHost
 from node.worker.hosts.interfaces import (
@@ -311,18 +310,8 @@ class HostManager:
     def _maintain(self, host: PackageHost, now: float) -> None:
         if not host.leases and (host.is_leaving or host.process is None):
             host.end()
-        elif host.is_ready:
-            host.release_handles(
-                lambda handle: now - handle.used_at < self.settings.host_idle_s and self._is_current(handle)
-            )
-            if host.key.group > 0:
-                host.check_liveness(now, silent_s_max)
-
-    def _is_current(self, handle: ConnectionHandle) -> bool:
-        try:
-            return self.connections.opened(handle.opened.tenant, handle.opened.name) is handle.opened
-        except ThaiyyalError:
-            return False
+        elif host.is_ready and host.key.group > 0:
+            host.check_liveness(now, silent_s_max)
 
     async def _end(self, hosts: list[PackageHost]) -> None:
         for host in hosts:

@@ -45,7 +45,7 @@ class HostOperation(HostLease):
         *arguments: Any,
     ) -> None:
         super().__init__(host, session, opened)
-        self.output_filter = host.output_filter(self.handle, session)
+        self.output_filter = host.connections.output_filter(self.handle, session)
         self._body = pack([what, 0 if self.handle is None else self.handle.number, *arguments])
         self._ended: Final = asyncio.Event()
         self._value: Any = None

@@ -17,7 +17,7 @@ from node.authorization.step_evaluator import StepPermissions
 from node.worker.sandbox.builder import FIRST_PROCESS, PACKAGE, SandboxBuilder
 from node.worker.sandbox.folders import FolderRefused, folders_max
 from node.worker.settings import WorkerSettings
-from node.worker.supervision.child_process import ChildProcess, LaunchSpec
+from node.worker.supervision.child_process import ChildProcess, LaunchSpec, start_child
 from thaiyyal.host import wire
 
 _PROGRAM: Final = str(Path(wire.__file__).with_name("__main__.py"))
@@ -81,14 +81,11 @@ class HostProcess(ChildProcess):
                 setup = setup._replace(
                     folder=PACKAGE, parent_pid=FIRST_PROCESS, user=None, hatch=handoff_fd, ports=rights.ports
                 )
-            super().__init__(
-                LaunchSpec(
-                    [*launch.command, sys.executable, "-P", "-s", "-S", "-u", _PROGRAM], launch.descriptors
-                ),
-                [json.dumps(setup)],
-                _isolated(environment),
-                is_sandboxed=sandboxed is not None,
+            command = [*launch.command, sys.executable, "-P", "-s", "-S", "-u", _PROGRAM]
+            child = start_child(
+                LaunchSpec(command, launch.descriptors), [json.dumps(setup)], _isolated(environment)
             )
+            super().__init__(child, is_sandboxed=sandboxed is not None)
             unless_started.pop_all()
 
     def send_frame(self, kind: int, number: int, body: bytes = b"") -> None:

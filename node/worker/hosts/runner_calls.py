@@ -16,13 +16,12 @@ import msgspec
 from node.language.errors import StepFailed
 from node.language.steps.base import Step
 from node.language.values import Value
-from node.worker.hosts.package_errors import hides_possible_write
-from node.worker.hosts.package_meters import unreported_meters
 from node.worker.messages import FromCalls, Stream, ToCalls, split_calls
+from node.worker.python_steps.package_errors import hides_possible_write
+from node.worker.python_steps.package_meters import unreported_meters
 from node.worker.python_steps.user_steps import (
     CurrentAttempt,
     RunnerStepContext,
-    current_attempt,
     from_result,
     to_plain,
 )
@@ -52,13 +51,6 @@ class PackageCalls:
         self._failed_requests: dict[int, set[str]] = {}  # The error codes that `ctx` raised, for each call.
         self._unsent: list[tuple[int, int, bytes]] = []
         self._request_tasks: set[asyncio.Task[None]] = set()
-
-    async def __call__(self, step: Step, inputs: Sequence[Value]) -> Value:
-        """Implement `Services.call_package`. On cancellation, the node stops the call in the host."""
-        attempt = current_attempt.get()
-        assert isinstance(attempt, RunningAttempt)
-        pin = attempt.loaded.plan.definition.package_of(step)
-        return await self.call(attempt, attempt.ticket, step, inputs, (pin, *attempt.loaded.hosted[step.id]))
 
     async def call(
         self,

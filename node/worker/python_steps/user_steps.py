@@ -3,7 +3,9 @@
 The node loads the same modules as its runners, because validation needs their names and effects. It never calls the
 functions.
 
-Arguments and results are converted as for the steps of a package (thaiyyal/contract/invocation.py). Without an
+The steps of packages are called in the same way (`package_code.py`).
+
+Arguments and results are converted to and from their annotated types (thaiyyal/contract/invocation.py). Without an
 annotation, a function receives plain Python values, as the `json` module would produce them. A whole number is an
 `int`, and any other number a `float`. The language's wrapper types (json.Number, opaque containers) arrive as numbers,
 lists and dicts. Files are `bytes` with a type and a name. All values are copies, so a function may modify them. In a
@@ -12,7 +14,6 @@ result, numbers become float64, except for integers that float64 may not represe
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import os
 import threading
@@ -49,13 +50,16 @@ from node.worker.messages import BrokerRequestKind, Stream
 from node.worker.python_steps.user_modules import import_user_module
 from node.worker.runtime.broker_client import BrokerRequestFailed
 from node.worker.runtime.zombie_reaper import exit_if_forked
+from thaiyyal.contract.connections import Connection, ConnectionFailed
 from thaiyyal.contract.conversion import hints_of, needs_conversion
+from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.introspection import describe_step
 from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.files import File
+from thaiyyal.host.missing_files import missing_file_hint
 from thaiyyal.step_types import StepContext, StepTypeError, UserStepType, registered, reported_doubt
 from thaiyyal.step_types import StepFailed as UserStepFailed
 
@@ -74,6 +78,7 @@ _UNCONSTRAINED_KEYS: Final = frozenset({"type", "default", "description", "x-inp
 _certificates_lock: Final = threading.Lock()
 
 TRACEBACK_LINES_MAX: Final = 40
+_MESSAGE_CHARS_MAX: Final = 16_384
 
 
 BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES}) - OVERRIDABLE_TYPES
@@ -182,9 +187,7 @@ def adapt(declared: UserStepType, module_context: ModuleContext | None = None) -
         name=declared.name,
         fields=(),
         effect=declared.effect,
-        run=(_async_run if declared.is_async else _sync_run)(
-            declared, module_context or ModuleContext(copy_context())
-        ),
+        run=step_function(declared, module_context or ModuleContext(copy_context())),
         check=_field_check(declared) if declared.fields_required else None,
         needs_data=False,
         parameters=parameters,
@@ -262,91 +265,93 @@ def _with_open_records(schema: Any) -> Any:
     return opened
 
 
-def _graph_call(declared: UserStepType) -> Callable[[list[Any], dict[str, Any], StepContext | None], Any]:
-    """Return the function through which a graph calls a step. A step that takes only plain data is called directly."""
-    if not any(
+def step_function(declared: UserStepType, module_context: ModuleContext) -> Callable[..., Any]:
+    """Return the `StepType.run` of a registered function. It takes the step's open connection as a fifth argument."""
+    takes_context, origin = declared.takes_context, f"step type {declared.name}"
+    is_plain = not any(
         needs_conversion(hint) for name, hint in hints_of(declared.function).items() if name != "return"
-    ):
-        return declared.call
-    # These steps have no connections, so a field of that name is passed on as it is.
-    return lambda given, data, context: call_step(declared, given, data, data.get("connection"), context)
+    )
 
-
-def _call_exact(declared: UserStepType, data: dict[str, Any], context: StepContext | None) -> Any:
-    """Call a step for its workflow function. Only a replay does this outside a package host."""
-    return call_step(declared, [], data, None, context, exact=True)
-
-
-def _sync_run(declared: UserStepType, module_context: ModuleContext) -> Any:
-    takes_context, call = declared.takes_context, _graph_call(declared)
-    origin = f"step type {declared.name}"
-
-    def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    def prepare(
+        step: Step, inputs: Sequence[Value]
+    ) -> tuple[list[Any], dict[str, Any], RunnerStepContext | None]:
         given = [to_plain(value) for value in inputs]
         data = {name: to_plain(value) for name, value in step.data.items()} if step.data else {}
         attempt = current_attempt.get()
         attempt.step = step.id
-        context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
+        return given, data, RunnerStepContext(step.id, given, data, attempt) if takes_context else None
+
+    def call(
+        step: Step,
+        given: list[Any],
+        data: dict[str, Any],
+        context: StepContext | None,
+        connection: Connection | None,
+    ) -> Any:
+        if connection is None and not step.is_exact:
+            if is_plain:
+                return declared.call(given, with_fresh_defaults(declared.function, data), context)
+            connection = data.get("connection")  # It is an ordinary field.
+        return call_step(declared, given, data, connection, context, exact=step.is_exact)
+
+    def run_now(
+        step: Step,
+        inputs: Sequence[Value],
+        state: RunState,
+        services: Services,
+        connection: Connection | None = None,
+    ) -> Value:
+        given, data, context = prepare(step, inputs)
         pid = os.getpid()
         try:
             with module_context.apply():
-                if step.is_exact:
-                    result = step_result(declared, _call_exact(declared, data, context), exact=True)
-                else:
-                    result = call(given, data, context)
+                result = step_result(
+                    declared, call(step, given, data, context, connection), exact=step.is_exact
+                )
         except (Exception, SystemExit) as error:
             exit_if_forked(pid, error)
-            raise _to_step_failure(error) from error
+            raise to_step_failure(error) from error
         finally:
             if context is not None:
                 context.close()
         exit_if_forked(pid, None)
         return from_result(result, origin)
 
-    return run
-
-
-def _async_run(declared: UserStepType, module_context: ModuleContext) -> Any:
-    takes_context, call = declared.takes_context, _graph_call(declared)
-    origin = f"step type {declared.name}"
-
-    async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-        given = [to_plain(value) for value in inputs]
-        data = {name: to_plain(value) for name, value in step.data.items()} if step.data else {}
-        attempt = current_attempt.get()
-        attempt.step = step.id
-        context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
+    async def run_async(
+        step: Step,
+        inputs: Sequence[Value],
+        state: RunState,
+        services: Services,
+        connection: Connection | None = None,
+    ) -> Value:
+        given, data, context = prepare(step, inputs)
         pid = os.getpid()
         try:
             with module_context.apply():
-                if step.is_exact:
-                    result = step_result(declared, await _call_exact(declared, data, context), exact=True)
-                else:
-                    result = await call(given, data, context)
-        except asyncio.CancelledError:
-            raise
+                result = await call(step, given, data, context, connection)
+                result = step_result(declared, result, exact=step.is_exact)
         except (Exception, SystemExit) as error:
             exit_if_forked(pid, error)
-            raise _to_step_failure(error) from error
+            raise to_step_failure(error) from error
         finally:
             if context is not None:
                 context.close()
         exit_if_forked(pid, None)
         return from_result(result, origin)
 
-    return run
+    return run_async if declared.is_async else run_now
 
 
-def _to_step_failure(error: BaseException) -> StepFailed:
+def to_step_failure(error: BaseException) -> StepFailed:
     """Convert a function's exception to the language's error, and write its traceback to the attempt's log."""
     if isinstance(error, UserStepFailed):
         # An error that `ctx` raised is not the step's own report, and the step may have written before it.
         in_doubt = True if isinstance(error, BrokerRequestFailed) else reported_doubt(error)
         return StepFailed(
-            error.message,
+            str(error.message)[:_MESSAGE_CHARS_MAX],
             code=error.code,
             retryable=error.retryable,
-            type="StepFailed",
+            type="ConnectionFailed" if isinstance(error, ConnectionFailed) else "StepFailed",
             retry_after_s=error.retry_after_s,
             in_doubt=in_doubt,
         )
@@ -361,7 +366,7 @@ def _to_step_failure(error: BaseException) -> StepFailed:
     lines = traceback.format_exception(type(error), error, trace)
     text = "".join(lines).rstrip().split("\n")[-TRACEBACK_LINES_MAX:]
     current_attempt.get().report_log("stderr", "\n".join(text), {})
-    message = str(error)
+    message = str(error)[:_MESSAGE_CHARS_MAX] + missing_file_hint(error)
     return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind, in_doubt=True)
 
 
@@ -569,7 +574,7 @@ def _from_result(value: Any, location: _ValuePath) -> Value:
 
 
 def _packed(value: Any, location: _ValuePath) -> Any:
-    """Return the plain data that a package host would send for a value."""
+    """Return a value of any other type as plain data."""
     try:
         return unpack(pack(value))
     except NotPlain as error:

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from node.worker.messages import FromFailed, FromPlan, FromReady, FromRunner
+from node.worker.messages import FromFailed, FromPlan, FromReady, FromRunner, PackageSetup
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec, exit_text
 from node.worker.supervision.runner_process import RunnerProcess
@@ -22,20 +22,23 @@ class DedicatedRunner:
     def __init__(
         self,
         launch: LaunchSpec,
+        package: PackageSetup | None,
         *,
         settings: WorkerSettings,
         events: SupervisorEvents,
         on_gone: Callable[[DedicatedRunner, LostRunner, str], None],
     ) -> None:
         """Start the runner. If it never becomes ready, `on_gone` receives the reason. Raises `OSError`."""
-        self.runner: Final = RunnerSlot(-1)
+        self.runner: Final = RunnerSlot()
         self.is_lost = False  # It was ready, and exited unexpectedly.
         self._events = events
         self._on_gone = on_gone
         self._start_error = ""
         path = [each or os.getcwd() for each in sys.path]
         environment = settings.scrubbed_environment(os.environ, path)
-        self._process = RunnerProcess(runner_settings(settings, path), environment, self, launch)
+        self._process = RunnerProcess.start(
+            runner_settings(settings, path, package), environment, self, launch
+        )
         self.runner.process = self._process
         timeout_s = settings.start_timeout_s
         self._start_timer = asyncio.get_running_loop().call_later(

@@ -73,6 +73,22 @@ def available_memory_bytes(process: Path = SELF) -> int:
     return min([machine, *(int(limit) for limit in limits if limit.isdigit())])
 
 
+def free_memory_share(process: Path = SELF) -> float:
+    """Return the share of memory that is still available, on the machine or in the tightest cgroup."""
+    sizes = dict(re.findall(r"(\w+): +(\d+)", read_text_or_empty(process.parent / "meminfo")))
+    shares = [int(sizes.get("MemAvailable", 1)) / int(sizes.get("MemTotal", 1))]
+    for controller, limit_file, field in (
+        (VERSION_2, "memory.max", "anon"),
+        ("memory", "memory.limit_in_bytes", "total_rss"),
+    ):
+        for each in _groups(controller, process):
+            limit = read_text_or_empty(each / limit_file)
+            used = re.search(rf"^{field} (\d+)", read_text_or_empty(each / "memory.stat"), re.MULTILINE)
+            if used and limit.isdigit():
+                shares.append(1 - int(used[1]) / max(int(limit), 1))
+    return min(shares)
+
+
 def read_text_or_empty(file: Path) -> str:
     """Return the file's text, or "" if it is unreadable.
 

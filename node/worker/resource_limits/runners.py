@@ -37,9 +37,6 @@ log = logging.getLogger("thaiyyal.worker")
 
 CHECK_INTERVAL_S: Final = 0.25
 _CLEANUP_RETRY_S: Final = 0.02  # interval between checks that killed processes have exited
-_PACKAGE_STEP_ERROR: Final = (
-    "a step from a package runs in the package's shared host process: remove `resources` from its policy"
-)
 
 
 @dataclass(slots=True, eq=False)
@@ -116,13 +113,7 @@ class LimitedRunners:
         """Queue a task that has its plan and secrets, or finish it if it cannot run here."""
         size, offered = dispatch.frame.size, self._limiter.offer.size
         assert size is not None
-        assert dispatch.profile is not None
-        if dispatch.profile.kind.hosted is not None:
-            self._finish(
-                dispatch,
-                dispatch.failed(dispatch.error("plan_invalid", _PACKAGE_STEP_ERROR, retryable=False)),
-            )
-        elif not fits(size, offered):
+        if not fits(size, offered):
             reason = f"the step needs {size_text(size)}, and this node offers {size_text(offered)}"
             self._finish(dispatch, dispatch.lost("not_taken", reason, started=False))
         else:
@@ -195,6 +186,7 @@ class LimitedRunners:
             if profile is None:
                 handle = DedicatedRunner(
                     limits.wrap_launch(LaunchSpec()),
+                    dispatch.package,
                     settings=self._settings,
                     events=self,
                     on_gone=self._on_exit,

@@ -16,7 +16,7 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping
 from contextvars import ContextVar
-from typing import Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from node import clocks
 from node.framing import encode_frame
@@ -42,13 +42,17 @@ from node.worker.messages import (
 from node.worker.python_steps.user_steps import CurrentAttempt, current_attempt
 from node.worker.runtime.broker_client import BrokerClient, SecretWaitInterrupted
 from node.worker.runtime.segment_executor import LoadedPlan
+from node.worker.shared_page import CPU_WRITING
 from thaiyyal.contract.log_lines import log_fields, printable
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.step_types import StepFailed
 
+if TYPE_CHECKING:
+    from thaiyyal.host.shared_connections import SharedConnection
+
 HEARTBEAT_INTERVAL_S: Final = 0.05  # Faster heartbeats are merged, and the latest details win.
 FIELD_BYTES_MAX: Final = 1024  # per field of a log line
-IO_THREAD: Final = "io"  # name of the thread that runs the event loop
+IO_THREAD: Final = "io"  # name of the thread that runs I/O tasks
 
 _wait_lock: Final = threading.Lock()
 
@@ -75,14 +79,19 @@ class RunningAttempt:
     """One task in this runner, from its arrival until its result is sent."""
 
     # Most attempts never change these, so the defaults are class attributes and cost nothing to set.
-    cancelled = False
+    _is_cancelled = False
+    has_seen_stop = False  # A step has read `ctx.cancelled` after a stop, so its result may be incomplete.
     is_write_cancelled = False  # The write may finish, but must not start.
     has_egress_policy = False  # Its `http` step needs permission from the access broker.
+    _has_started_write = False
     is_over = False
+    connection: SharedConnection | None = None
+    background: asyncio.Task[Any] | None = None  # the task to cancel when it is stopped
+    deadline_ns = cpu_ns = resumed_cpu_ns = 0  # of an I/O task
     calls = 0  # number of outgoing requests
     stop: ToStop | None = None  # set when the node requests a stop
-    interrupted: ToStop | None = None  # set if that stop interrupted a wait for a secret
-    is_deferred = False  # A repeatable step did not get a secret in time.
+    interrupted: ToStop | None = None  # set if that stop interrupted a blocking call
+    is_deferred = False  # A step did not get a secret or a connection in time, and may start again.
     _seen: tuple[FromAccessHint, ...] = ()
     _heartbeat_at = 0.0
     _heartbeat_merged: bytes | None = None
@@ -97,6 +106,7 @@ class RunningAttempt:
         loaded: LoadedPlan,
         outbox: RunnerOutbox,
         settings: RunnerSettings,
+        words: memoryview,
         access: TaskAccess = NO_ACCESS,
         start_by: float = math.inf,
     ) -> None:
@@ -113,7 +123,28 @@ class RunningAttempt:
         self.meters: dict[str, float] = {}
         self._outbox = outbox
         self._settings = settings
+        self._words = words
         self._log_bytes_left = settings.log_bytes_per_attempt_max
+
+    @property
+    def cancelled(self) -> bool:
+        """Implement `ctx.cancelled`."""
+        self.has_seen_stop = self.stop is not None
+        return self._is_cancelled
+
+    @cancelled.setter
+    def cancelled(self, is_cancelled: bool) -> None:
+        self._is_cancelled = is_cancelled
+
+    @property
+    def has_started_write(self) -> bool:
+        """Whether the function of its write has been called. The shared page shows this too."""
+        return self._has_started_write
+
+    @has_started_write.setter
+    def has_started_write(self, has_started: bool) -> None:
+        self._has_started_write = has_started
+        self._words[CPU_WRITING] = self.ticket if has_started else 0
 
     @property
     def is_late(self) -> bool:
@@ -135,7 +166,7 @@ class RunningAttempt:
 
     def secret(self, step: str, name: str) -> Any:
         """Fetch a secret, and redact it from the attempt's later output. Blocks. Raises `StepFailed`."""
-        is_urgent = self.kind.is_io and threading.current_thread().name == IO_THREAD
+        is_urgent = threading.current_thread().name == IO_THREAD
         with self._waiting(step):
             value = self._outbox.broker_client.request_resource(
                 self.ticket, step, "secret", name, is_urgent

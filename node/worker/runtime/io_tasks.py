@@ -1,182 +1,215 @@
-"""Runs a runner's I/O tasks concurrently, on an event loop in a separate thread.
+"""Runs the tasks of an I/O runner concurrently, on an event loop in the main thread.
 
-The loop starts with the first I/O task, so a runner that only computes never pays for it. All methods of `IoTasks`
-except `start` and `request_stop` run on the loop's thread.
+All methods of `IoTasks` except `start` and `request_stop` run on that thread.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import threading
 import time
-import types
-from collections.abc import Awaitable, Callable, Coroutine, Generator
-from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Coroutine
+from types import FrameType
+from typing import Any, Final
 
 from node.feature_levels import EXTENDED_VALUES_LEVEL
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
-from node.worker.runtime.attempts import IO_THREAD, RunningAttempt
-from node.worker.shared_page import LOOP_TICKET, LOOP_TURN_NS
+from node.worker.runtime.attempts import RunningAttempt
+from node.worker.shared_page import LAST_STARTED, LOOP_DEADLINE_NS, LOOP_TICKET, LOOP_TURN_NS
 
-_T = TypeVar("_T")
-
-RunSegment = Callable[[RunningAttempt], Awaitable[SegmentResult]]
+RunSegment = Callable[[RunningAttempt], Coroutine[Any, Any, SegmentResult]]
 FinishedCallback = Callable[[RunningAttempt, SegmentResult | BaseException, int, int], None]
 """A callback that receives (attempt, result or exception, elapsed µs, CPU µs)."""
 
-
-@dataclass(slots=True)
-class _IoTask:
-    """One task on the loop."""
-
-    attempt: RunningAttempt
-    background: asyncio.Task[None] | None = None
-    wall_timer: asyncio.TimerHandle | None = None
-    has_started: bool = False  # Its coroutine has run at least once.
-    cpu_ns: int = 0  # CPU time used so far
+_NS: Final = 1_000_000_000
+_CHECK_INTERVAL_S: Final = 0.02
+_BLOCKED_NS: Final = _NS // 20  # A longer turn does not count against the time limits of the other tasks.
+_LIMIT_S_MAX: Final = 1e9
+_INTERRUPT: Final = signal.SIGURG
+_ENGINE: Final = os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep
+_STANDARD_LIBRARY: Final = os.path.dirname(os.__file__) + os.sep
 
 
 class IoTasks:
-    """The event loop of a runner and the tasks on it."""
+    """The event loop of a runner and the tasks on it. `claim` returns whether an attempt may start now."""
 
     def __init__(
         self,
+        loop: asyncio.AbstractEventLoop,
         *,
         words: memoryview,
+        claim: Callable[[RunningAttempt], bool],
         run_segment: RunSegment,
         finished: FinishedCallback,
         flush: Callable[[], None],
         stuck: Callable[[int], None],
-        returned: Callable[[int], None],
         stop_grace_s: float,
-        new_event_loop: Callable[[], asyncio.AbstractEventLoop],
     ) -> None:
-        self._words = words
+        self.words: Final = words
+        self.running: Final[dict[int, RunningAttempt]] = {}
+        self._loop = loop
+        self._claim = claim
         self._run_segment = run_segment
         self._finished = finished
         self._flush = flush
         self._stuck = stuck
-        self._returned = returned
         self._stop_grace_s = stop_grace_s
-        self._new_event_loop = new_event_loop
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._running: dict[int, _IoTask] = {}
-        self._flush_is_scheduled = False
+        self._flush_is_scheduled = self._check_is_scheduled = False
+
+    def run_forever(self) -> None:
+        """Run the loop. Call this on the main thread."""
+        signal.signal(_INTERRUPT, self._on_interrupt)
+        self._loop.set_task_factory(self._create_task)
+        self._loop.run_forever()
 
     def start(self, attempts: list[RunningAttempt]) -> None:
         """Start the attempts. May be called from any thread."""
-        if self._loop is None:
-            self._loop = self._new_event_loop()
-            threading.Thread(target=self._loop.run_forever, name=IO_THREAD, daemon=True).start()
         self._loop.call_soon_threadsafe(self._start, attempts)
 
     def request_stop(self, stop: ToStop) -> None:
-        """Cancel a task that was passed to `start`, unless it has ended. May be called from any thread."""
-        if self._loop is not None:
-            self._loop.call_soon_threadsafe(self._stop, stop)
+        """Cancel a task that has started, and interrupt it if it blocks the loop. May be called from any thread."""
+        self._loop.call_soon_threadsafe(self._stop, stop)
+        words, attempt = self.words, self.running.get(stop.ticket)
+        if (
+            attempt
+            and words[LOOP_TICKET] == stop.ticket
+            and time.monotonic_ns() - words[LOOP_TURN_NS] > _BLOCKED_NS
+        ):
+            attempt.stop, attempt.cancelled = attempt.stop or stop, True
+            signal.pthread_kill(threading.main_thread().ident or 0, _INTERRUPT)
+
+    def _on_interrupt(self, number: int, frame: FrameType | None) -> None:
+        """Cancel a blocking call of a stopped step, unless the runner's own code has made that call."""
+        attempt = self.running.get(self.words[LOOP_TICKET])
+        while frame is not None and _is_standard(frame.f_code.co_filename):
+            frame = frame.f_back
+        if (
+            attempt
+            and attempt.stop
+            and frame is not None
+            and not frame.f_code.co_filename.startswith(_ENGINE)
+        ):
+            attempt.interrupted = attempt.stop
+            raise asyncio.CancelledError
 
     def _start(self, attempts: list[RunningAttempt]) -> None:
-        loop = asyncio.get_running_loop()
         for attempt in attempts:
-            task = self._running[attempt.ticket] = _IoTask(attempt)
-            message = f"the step took longer than {attempt.wall_s:g} s"
-            stop = ToStop(attempt.ticket, "timeout", message)
-            task.wall_timer = loop.call_later(attempt.wall_s, self._on_timeout, task, stop, 0.0)
-            task.background = loop.create_task(self._run(task), name=f"task {attempt.ticket}")
+            attempt.background = asyncio.Task(_Metered(self._run(attempt), attempt, self), loop=self._loop)
+        if not self._check_is_scheduled:
+            self._check_is_scheduled = True
+            self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits)
 
-    async def _run(self, task: _IoTask) -> None:
-        task.has_started = True
-        attempt = task.attempt
-        if attempt.is_late:
-            self._forget(task)
-            self._returned(attempt.ticket)
+    def _create_task(
+        self, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
+    ) -> asyncio.Task[Any]:
+        """Create a task for a step, which is metered like the step itself."""
+        attempt = current_attempt.get(None)
+        if isinstance(attempt, RunningAttempt) and asyncio.iscoroutine(coroutine):
+            coroutine = _Metered(coroutine, attempt, self)
+        if options.get("eager_start") is None:
+            options.pop("eager_start", None)
+        return asyncio.Task(coroutine, loop=loop, **options)
+
+    async def _run(self, attempt: RunningAttempt) -> None:
+        if not self._claim(attempt):
             return
+        words, started_ns = self.words, time.monotonic_ns()
+        words[LOOP_DEADLINE_NS] = attempt.deadline_ns = started_ns + int(
+            min(attempt.wall_s, _LIMIT_S_MAX) * _NS
+        )
+        words[LAST_STARTED] = attempt.ticket
+        self.running[attempt.ticket] = attempt
         current_attempt.set(attempt)
         use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
-        started_ns = time.monotonic_ns()
         outcome: SegmentResult | BaseException
         try:
-            outcome = await _metered(self._as_coroutine(attempt), task, self._words)
+            outcome = await self._run_segment(attempt)
         except BaseException as error:  # CancelledError too: this task ends here either way
             outcome = error
-        self._end(task, outcome, (time.monotonic_ns() - started_ns) // 1000)
-
-    def _forget(self, task: _IoTask) -> None:
-        del self._running[task.attempt.ticket]
-        if task.wall_timer is not None:
-            task.wall_timer.cancel()
-
-    def _end(self, task: _IoTask, outcome: SegmentResult | BaseException, wall_us: int) -> None:
-        self._forget(task)
-        self._finished(task.attempt, outcome, wall_us, task.cpu_ns // 1000)
+        del self.running[attempt.ticket]
+        attempt.background = None
+        cpu_ns = attempt.cpu_ns + time.thread_time_ns() - attempt.resumed_cpu_ns
+        self._finished(attempt, outcome, (time.monotonic_ns() - started_ns) // 1000, cpu_ns // 1000)
         if not self._flush_is_scheduled:
             self._flush_is_scheduled = True
-            asyncio.get_running_loop().call_soon(self._flush_now)
-
-    async def _as_coroutine(self, attempt: RunningAttempt) -> SegmentResult:
-        return await self._run_segment(attempt)
+            self._loop.call_soon(self._flush_now)
 
     def _flush_now(self) -> None:
         self._flush_is_scheduled = False
         self._flush()
 
-    def _on_timeout(self, task: _IoTask, stop: ToStop, granted_s: float) -> None:
-        """Stop the task, or extend its deadline if it has waited for secrets longer than `granted_s`."""
-        more_s = task.attempt.waited_s - granted_s
-        if more_s <= 0:
-            self._stop(stop)
-            return
-        more_s = max(more_s, _EXTENSION_S_MIN)
-        loop = asyncio.get_running_loop()
-        task.wall_timer = loop.call_later(more_s, self._on_timeout, task, stop, granted_s + more_s)
+    def _check_limits(self) -> None:
+        """Stop the overdue tasks. The time that a task has waited for secrets does not count."""
+        now_ns = time.monotonic_ns()
+        for attempt in self.running.values():
+            if attempt.deadline_ns < now_ns and attempt.deadline_ns + attempt.waited_s * _NS < now_ns:
+                self._stop(
+                    ToStop(attempt.ticket, "timeout", f"the step took longer than {attempt.wall_s:g} s")
+                )
+        self._check_is_scheduled = bool(self.running)
+        if self.running:
+            self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits)
 
     def _stop(self, stop: ToStop) -> None:
-        task = self._running.get(stop.ticket)
-        if task is None or task.background is None or task.attempt.stop is not None:
+        attempt = self.running.get(stop.ticket)
+        if attempt is None or attempt.background is None:
             return
-        task.attempt.stop = stop
-        task.attempt.cancelled = True
-        task.background.cancel()
-        if not task.has_started:  # The coroutine will never run, so it cannot report its own end.
-            self._end(task, asyncio.CancelledError(), 0)
-            return
-        asyncio.get_running_loop().call_later(self._stop_grace_s, self._check_stopped, stop.ticket)
+        attempt.stop, attempt.cancelled = attempt.stop or stop, True
+        attempt.background.cancel()
+        attempt.background = None
+        self._loop.call_later(self._stop_grace_s, self._check_stopped, stop.ticket)
 
     def _check_stopped(self, ticket: int) -> None:
-        if ticket in self._running:
+        if ticket in self.running:
             self._stuck(ticket)
 
 
-_NO_TICKET: Final = 0
-_EXTENSION_S_MIN: Final = 0.05
+def _is_standard(file: str) -> bool:
+    return file.startswith("<frozen") or (file.startswith(_STANDARD_LIBRARY) and "-packages/" not in file)
 
 
-@types.coroutine
-def _metered(coroutine: Coroutine[Any, Any, _T], task: _IoTask, words: memoryview) -> Generator[Any, Any, _T]:
-    """Await the coroutine, add up its CPU time, and show its ticket on the shared page while it runs.
+class _Metered(Coroutine[Any, Any, Any]):
+    """A coroutine of an attempt. It adds up its CPU time, and shows the ticket on the shared page while it runs.
 
     The node reads that ticket to find out which task is blocking the loop.
     """
-    ticket = task.attempt.ticket
-    sent: Any = None
-    thrown: BaseException | None = None
-    while True:
-        cpu_before = time.thread_time_ns()
-        words[LOOP_TURN_NS] = time.monotonic_ns()
-        words[LOOP_TICKET] = ticket
+
+    __slots__ = ("_attempt", "_coroutine", "_tasks")
+
+    def __init__(self, coroutine: Any, attempt: RunningAttempt, tasks: IoTasks) -> None:
+        self._coroutine = coroutine
+        self._attempt = attempt
+        self._tasks = tasks
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)
+
+    def __await__(self) -> Any:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any, error: Any = None) -> Any:
+        attempt, words = self._attempt, self._tasks.words
+        attempt.resumed_cpu_ns = cpu_before = time.thread_time_ns()
+        words[LOOP_TURN_NS] = resumed_ns = time.monotonic_ns()
+        words[LOOP_DEADLINE_NS] = attempt.deadline_ns
+        words[LOOP_TICKET] = attempt.ticket
         try:
-            awaited = coroutine.send(sent) if thrown is None else coroutine.throw(thrown)
-        except StopIteration as stop:
-            return stop.value  # type: ignore[no-any-return]
+            return self._coroutine.send(value) if error is None else self._coroutine.throw(error)
         finally:
-            words[LOOP_TICKET] = _NO_TICKET
-            task.cpu_ns += time.thread_time_ns() - cpu_before
-        sent = thrown = None
-        try:
-            sent = yield awaited
-        except BaseException as error:  # Pass it on to the coroutine. This is usually a cancellation.
-            thrown = error
+            words[LOOP_TICKET] = 0
+            if not attempt.is_over:
+                attempt.cpu_ns += time.thread_time_ns() - cpu_before
+            if (took_ns := time.monotonic_ns() - resumed_ns) > _BLOCKED_NS:
+                for other in self._tasks.running.values():
+                    other.deadline_ns += took_ns if other is not attempt else 0
+
+    def throw(self, error: Any, *_: Any) -> Any:
+        return self.send(None, error)
+
+    def close(self) -> None:
+        self._coroutine.close()

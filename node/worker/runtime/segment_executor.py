@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -21,11 +21,12 @@ from node.language.policies.node_labels import python_name
 from node.language.policies.policy import item_keys_in
 from node.language.runtime.executor import initial_task_state, run_segment, run_segment_now
 from node.language.runtime.signed_links import SignedLinkFactory
-from node.language.steps.base import Services, Step
+from node.language.steps.base import Services, Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.link_targets import LinkedApprovals
 from node.language.v2.steps.analytics import is_analytics_step
+from node.language.v2.steps.code import is_code_step
 from node.language.v2.steps.http import client_secrets
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
@@ -59,8 +60,8 @@ class LoadedPlan:
     plan: Plan
     kinds: list[SegmentKind]
     linked_approvals: LinkedApprovals | None = None  # set if any step creates signed links
-    hosted: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    """Maps the ID of each package step to its type and to how many of its inputs that type takes."""
+    synchronous: frozenset[int] = frozenset()
+    """The segments that have synchronous steps of this runner's package."""
 
     @cached_property
     def flows(self) -> tuple[StepFlow, ...]:
@@ -71,8 +72,14 @@ class LoadedPlan:
 class SegmentExecutor:
     """Loads plans and runs their segments with the services of this process."""
 
-    def __init__(self, services: Services, payloads: PayloadExchange | None = None) -> None:
+    def __init__(
+        self,
+        services: Services,
+        payloads: PayloadExchange | None = None,
+        step_types_of: Callable[[PackageDescription], Mapping[str, StepType]] = step_types_of,
+    ) -> None:
         """Create the executor. `payloads` loads offloaded values and stores large results."""
+        self._step_types_of = step_types_of
         self._services = services
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
@@ -85,25 +92,29 @@ class SegmentExecutor:
             raise DefinitionInvalid("the definition does not match the requested hash")
         registry, package_of = dict(self._step_types), dict[str, PackageDescription]()
         for package in packages:
-            registry |= step_types_of(package)
+            registry |= self._step_types_of(package)
             package_of |= dict.fromkeys(package.runnable, package)
         try:
             plan = compile_plan(load(definition, registry=registry), self._services.settings)
         except LoadError as error:
             raise DefinitionInvalid(error.text) from error
         async_segments = plan.async_segments
-        kinds, hosted = [], {}
+        needs_modules = any(self._is_python(each.step) for each in plan.steps)
+        kinds, synchronous = [], set()
         for segment in plan.segments:
             last, is_io = plan.steps[segment.steps[-1]], segment.index in async_segments
             steps = [plan.steps[index].step for index in segment.steps]
             secrets = self._secrets_of(steps)
             named = [(index, plan.steps[index]) for index in segment.steps[-NAMES_MAX:]]
-            needs = None
-            if (name := python_name(last.step, plan.level)) in package_of:
-                described = package_of[name].runnable[name]
-                hosted[last.id] = name, described.inputs
-                connection = plan.definition.connection_of(last.step)
-                needs = package_of[name].pin, connection, described.connection
+            needs, deployed = None, set()
+            for step in steps if package_of else ():
+                if (name := python_name(step, plan.level)) in package_of:
+                    package = package_of[name]
+                    connection = plan.definition.connection_of(step)
+                    needs = package.pin, connection, package.runnable[name].connection
+                    deployed.add(step.id)
+                    if not registry[name].is_async:
+                        synchronous.add(segment.index)
             kinds.append(
                 SegmentKind(
                     is_io,
@@ -116,17 +127,19 @@ class SegmentExecutor:
                     segment.scope,
                     tuple([(index, step.id, step.type) for index, step in named]),
                     any(getattr(plan.steps[index].step.data, "has_links", False) for index in segment.steps),
-                    tuple([step.id for step in steps if self._is_python(step) or step.id in hosted]),
+                    tuple([step.id for step in steps if self._is_python(step) or step.id in deployed]),
                     next((step.id for step in steps if step.type == "http"), ""),
                     tuple(self._reads_of(steps)) if secrets else (),
                     http_client=next((_client_of(step) for step in steps if step.type == "http"), ""),
                     secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
-                    hosted=needs,
+                    package=needs,
                     analytics_steps=tuple([step.id for step in steps if is_analytics_step(step, plan.level)]),
+                    needs_modules=needs_modules,
+                    is_turn=is_code_step(last.step, plan.level) and segment.body is not None,
                 )
             )
         has_links = any(kind.has_links for kind in kinds)
-        return LoadedPlan(plan, kinds, LinkedApprovals(plan) if has_links else None, hosted)
+        return LoadedPlan(plan, kinds, LinkedApprovals(plan) if has_links else None, frozenset(synchronous))
 
     def _is_python(self, step: Step) -> bool:
         return step.type == "task" or step.type in self._services.step_types
@@ -149,12 +162,18 @@ class SegmentExecutor:
                     names |= client_secrets(client, self._services.http_clients)
                 yield from ((step.id, name) for name in sorted(names))
 
-    def run_now(self, loaded: LoadedPlan, task: Task, access: TaskAccess = NO_ACCESS) -> SegmentResult:
-        """Run a segment that awaits nothing."""
+    def run_now(
+        self,
+        loaded: LoadedPlan,
+        task: Task,
+        access: TaskAccess = NO_ACCESS,
+        wait: Callable[[Coroutine[Any, Any, Any]], Any] | None = None,
+    ) -> SegmentResult:
+        """Run a segment in this thread. `wait` blocks for the async steps, if there are any."""
         prepared = self._prepare_task(task, access)
         services = self._services_for(access, loaded, task)
         return self._prepare_result(
-            run_segment_now(loaded.plan, prepared, services), loaded, prepared, access
+            run_segment_now(loaded.plan, prepared, services, wait), loaded, prepared, access
         )
 
     async def run(self, loaded: LoadedPlan, task: Task, access: TaskAccess = NO_ACCESS) -> SegmentResult:

@@ -25,6 +25,15 @@ def peak_memory_bytes() -> int:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
+def is_memory_used_up() -> bool:
+    """Return whether this process still holds three quarters of its memory limit, which suggests a leak."""
+    pages = _read("/proc/self/statm").split()
+    return any(
+        0 < resource.getrlimit(kind)[0] * 0.75 < int(pages[field]) * resource.getpagesize()
+        for kind, field in ((resource.RLIMIT_AS, 0), (resource.RLIMIT_DATA, 5))
+    )
+
+
 def _read(path: str) -> bytes:
     descriptor = os.open(path, os.O_RDONLY)
     try:

@@ -6,8 +6,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from node.authorization.step_evaluator import StepPermissions, StepPolicyEvaluator, StepPrincipal
-from node.worker.broker.access_broker import AccessBroker, AccessSession
-from node.worker.messages import ToSandboxSetup
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.messages import PackageSetup, ToSandboxSetup
+from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings
 
 
@@ -26,6 +27,8 @@ class SandboxWorkload(NamedTuple):
     python_steps: tuple[str, ...]
     http_step: str
     client: str
+    package: PackageSetup | None = None
+    is_io: bool = False
 
 
 class SandboxProfile(NamedTuple):
@@ -37,6 +40,8 @@ class SandboxProfile(NamedTuple):
 
     rights: StepPermissions
     client: str  # the connection name of its `http` step, as written
+    package: PackageSetup | None = None
+    is_io: bool = False  # as in `RunnerSlot`
 
     def setup_message(self, settings: WorkerSettings) -> ToSandboxSetup:
         """Return the runner's setup message, which has only the credentials that its tasks use."""
@@ -57,17 +62,27 @@ def sandbox_policy_for(access_broker: AccessBroker, tenant: str) -> SandboxPolic
     )
 
 
-def workload_of(session: AccessSession) -> SandboxWorkload:
+def workload_of(dispatch: Dispatch) -> SandboxWorkload:
     """Return the workload of a task that has Python steps."""
+    session = dispatch.access_session
+    assert session is not None
     kind = session.kind
     return SandboxWorkload(
-        session.tenant, session.workflow, kind.python_steps, kind.http_step, kind.http_client
+        session.tenant,
+        session.workflow,
+        kind.python_steps,
+        kind.http_step,
+        kind.http_client,
+        dispatch.package,
+        dispatch.is_io,
     )
 
 
 @lru_cache(maxsize=4096)
 def sandbox_profile_for(policy: SandboxPolicy, workload: SandboxWorkload) -> SandboxProfile:
     """Return the profile for a workload. Cached, because every task needs it."""
-    tenant, workflow, steps, http_step, client = workload
+    tenant, workflow, steps, http_step, client, package, is_io = workload
     names = [StepPrincipal(tenant, workflow, step) for step in ((*steps, http_step) if http_step else steps)]
-    return SandboxProfile(policy.evaluator.permissions_for(names, by_name=policy.by_name), client)
+    return SandboxProfile(
+        policy.evaluator.permissions_for(names, by_name=policy.by_name), client, package, is_io
+    )

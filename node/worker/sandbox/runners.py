@@ -32,7 +32,7 @@ from node.worker.sandbox.profiles import (
 from node.worker.sandbox.sandboxed_runner import SandboxedRunner
 from node.worker.sandbox.slot_allocator import SandboxSlot, SlotRequest, allocate_slots
 from node.worker.sandbox.socket_handoff import ports_max
-from node.worker.scheduling.assignment import TaskBacklog
+from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
 from node.worker.settings import WorkerSettings
 from node.worker.shared_limit import SharedLimit
@@ -93,7 +93,7 @@ class SandboxPool:
         self._requeue = again
         self._finish = finish
         self._lanes: dict[SandboxProfile, SandboxLane] = {}
-        self._lane_of: dict[tuple[str, str, SegmentProfile | None], SandboxLane] = {}
+        self._lane_of: dict[tuple[str, str, SegmentProfile | None, bool], SandboxLane] = {}
         """Caches the lane for each kind of task. It may be stale, so policies are checked before assignment."""
         self.ready_lanes: dict[SandboxLane, None] = {}  # lanes with both tasks and runners
         self._unserved: dict[SandboxLane, None] = {}  # lanes with tasks but no runner, oldest first
@@ -151,7 +151,7 @@ class SandboxPool:
         return (
             None
             if policy is None or dispatch.access_session is None
-            else sandbox_profile_for(policy, workload_of(dispatch.access_session))
+            else sandbox_profile_for(policy, workload_of(dispatch))
         )
 
     def reject_if_unsupported(self, dispatch: Dispatch, profile: SandboxProfile) -> bool:
@@ -195,7 +195,7 @@ class SandboxPool:
             self._access_broker is None or self._access_broker.policy_evaluator(frame.tenant) is None
         ):
             return False
-        kind = frame.tenant, frame.workflow, dispatch.profile
+        kind = frame.tenant, frame.workflow, dispatch.profile, dispatch.is_io
         lane = self._lane_of.get(kind)
         if lane is None:
             policy = self._policy_for(dispatch)
@@ -218,7 +218,7 @@ class SandboxPool:
             if not self._is_current(lane):
                 continue
             runners = [each.runner for each in lane.handles]
-            for index, batch in lane.backlog.spread(runners, self._settings).items():
+            for index, batch in lane.backlog.spread(runners, self._settings, self._slots()).items():
                 for dispatch in batch if lane.profile.rights.folders else ():
                     assert dispatch.access_session is not None
                     lane.handles[index].report_folder_access(dispatch.access_session)
@@ -227,13 +227,13 @@ class SandboxPool:
 
     def on_tasks_released(self, runner: RunnerSlot) -> None:
         """Rebalance if necessary, after a runner has finished or returned tasks."""
-        if not runner.tasks and (runner.is_leaving or self._unserved):
+        if runner.is_worn or (not runner.tasks and (runner.is_leaving or self._unserved)):
             self._schedule_rebalance()
 
     def _lane_for(self, dispatch: Dispatch, policy: SandboxPolicy) -> SandboxLane | None:
         """Find or create the task's lane. Return None if the task was rejected."""
         assert dispatch.access_session is not None
-        workload = workload_of(dispatch.access_session)
+        workload = workload_of(dispatch)
         profile = sandbox_profile_for(policy, workload)
         if self.reject_if_unsupported(dispatch, profile):
             return None
@@ -246,12 +246,8 @@ class SandboxPool:
 
     def _policy_for(self, dispatch: Dispatch) -> SandboxPolicy | None:
         session = dispatch.access_session
-        if (
-            session is None
-            or self._access_broker is None
-            or len(session.kind.python_steps) <= bool(session.kind.hosted)
-        ):
-            return None  # A package step runs in the sandbox of its host.
+        if session is None or self._access_broker is None or not session.kind.python_steps:
+            return None
         return sandbox_policy_for(self._access_broker, session.tenant)
 
     def _is_current(self, lane: SandboxLane) -> bool:
@@ -358,6 +354,9 @@ class SandboxPool:
         }
         placed = [(lane, each) for lane in self._lanes.values() for each in lane.handles]
         for _, each in placed:
+            if each.runner.is_worn:
+                each.is_outdated = True
+                self._drain_runner(each)
             if each.runner.is_leaving and not each.runner.tasks and not each.is_ending:
                 each.end()
         slots = self._slots()
@@ -397,7 +396,8 @@ class SandboxPool:
         return sum(not each.is_loaded for each in self._all())
 
     def _start_for(self, lane: SandboxLane) -> None:
-        spares = [] if lane.profile.rights.folders else [each for each in self._spares if not each.is_ending]
+        needs_mounts = lane.profile.rights.folders or lane.profile.package is not None
+        spares = [] if needs_mounts else [each for each in self._spares if not each.is_ending]
         if spares:
             each = max(spares, key=lambda each: each.is_loaded)
             self._spares.remove(each)

@@ -33,14 +33,14 @@ from node.worker.messages import (
     FromResults,
     FromRunner,
 )
-from node.worker.sandbox.builder import FIRST_PROCESS, SandboxBuilder
+from node.worker.sandbox.builder import FIRST_PROCESS, PACKAGE, SandboxBuilder
 from node.worker.sandbox.folders import FolderRefused, folders_max
 from node.worker.sandbox.payload_server import SandboxPayloadServer
 from node.worker.sandbox.profiles import SandboxProfile
 from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
 from node.worker.sandbox.view import is_within
 from node.worker.settings import MIB, WorkerSettings
-from node.worker.shared_page import CPU_LAST_STARTED
+from node.worker.shared_page import LAST_STARTED
 from node.worker.supervision.child_process import LaunchSpec, exit_text
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
@@ -83,7 +83,7 @@ class SandboxedRunner:
         reason. `keep` puts it under a limit supervisor.
         """
         self.profile = profile
-        self.runner: Final = RunnerSlot(-1, is_sandboxed=True)
+        self.runner: Final = RunnerSlot(profile is not None and profile.is_io, is_sandboxed=True)
         self.is_loaded = False
         self.is_lost = False  # It was ready, and exited unexpectedly.
         self.ready_at = self.used_at = self.draining_since = clocks.awake()
@@ -98,15 +98,20 @@ class SandboxedRunner:
         self._refused: dict[str, str] = {}  # folder -> reason
         self._start_error = ""
         self._first_cpu_task = (0, 0.0)  # (ticket, time at which it became the first)
+        package = None if profile is None else profile.package
         with contextlib.ExitStack() as stack:
             launch = stack.enter_context(
-                builder.launch(self._open_folders(builder, stack), has_limit_supervisor=keep is not None)
+                builder.launch(
+                    self._open_folders(builder, stack),
+                    "" if package is None else package.folder,
+                    has_limit_supervisor=keep is not None,
+                )
             )
             launch = launch if keep is None else keep(launch)
             self._handoff, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             stack.enter_context(theirs)
             initial_settings = replace(
-                runner_settings(settings, builder.import_path),
+                runner_settings(settings, builder.import_path, package and replace(package, folder=PACKAGE)),
                 parent_pid=FIRST_PROCESS,
                 http_clients={},
                 proxies=NO_PROXIES,
@@ -116,7 +121,7 @@ class SandboxedRunner:
             )
             launch = launch._replace(descriptors=(*launch.descriptors, theirs.fileno()))
             try:
-                self._process = self.runner.process = RunnerProcess(
+                self._process = self.runner.process = RunnerProcess.start(
                     initial_settings, builder.environment, self, launch
                 )
             except OSError:
@@ -133,7 +138,7 @@ class SandboxedRunner:
 
     def assign_profile(self, profile: SandboxProfile) -> None:
         """Assign a profile to a spare runner. A spare has no writable directories."""
-        self.profile = profile
+        self.profile, self.runner.is_io = profile, profile.is_io
         if self.is_loaded:
             self._start_timer = self._loop.call_later(self._settings.start_timeout_s, self._on_start_timeout)
             self._send_setup(profile)
@@ -266,6 +271,7 @@ class SandboxedRunner:
             resolver=resolver,
             listeners=listeners,
             sessions=self._access_sessions,
+            checked_addresses=None if profile.package is None else self._addresses_of,
         )
         self.runner.is_ready = True
         self.ready_at = self.used_at = clocks.awake()
@@ -273,13 +279,20 @@ class SandboxedRunner:
         self._on_change()
 
     def _access_sessions(self) -> list[AccessSession]:
-        last_started = self._process.page.words[CPU_LAST_STARTED] if self.runner.tasks else 0
+        last_started = self._process.page.words[LAST_STARTED] if self.runner.tasks else 0
         tasks = self.runner.tasks.values()
-        return [
+        running = [
             each.access_session
             for each in tasks
             if each.access_session is not None and each.has_started(last_started)
         ]
+        return running or (
+            [] if self._process.connections is None else self._process.connections.last_users()
+        )
+
+    def _addresses_of(self, host: str, port: int) -> list[str] | None:
+        connections = self._process.connections
+        return None if connections is None else connections.addresses_of(host, port)
 
     def _on_start_timeout(self) -> None:
         self._start_error = f"it was not ready after {self._settings.start_timeout_s:g} s"

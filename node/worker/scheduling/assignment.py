@@ -1,17 +1,10 @@
-"""Chooses a runner for each task, and sends the task with its plan, keys, secrets and signed links.
-
-A CPU task goes to the runner with the least queued work, and an I/O task to the runner with the fewest I/O tasks. A
-runner has at most `cpu_tasks_max` and `io_tasks_max` of them. Less than `PACK_US` of queued work counts as none, so
-that short tasks share a runner and its system calls.
-"""
+"""Sends tasks to a runner, with their plans, keys, secrets, connections and signed links."""
 
 from __future__ import annotations
 
-import heapq
 import math
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol
 
 from node import clocks
 from node.caller import DEFAULT_TENANT
@@ -20,17 +13,14 @@ from node.framing import encode_frame
 from node.values.encryption import TenantKeys
 from node.values.signed_links import LinkSigner
 from node.worker.broker.access_broker import AccessBroker
+from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.messages import TaskKeys, TaskOutcome, ToKeys, ToTasks
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON
 from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import PoolPlanCache
-from node.worker.settings import WorkerSettings
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import RunnerSlot
-
-PACK_US: Final = 300.0  # Waiting for this much work is cheaper than waking another process.
-UNSENT_BYTES_MAX: Final = 8 * 1024 * 1024  # A runner with this much unread data gets no more tasks.
 
 
 class TaskKeySource(Protocol):
@@ -60,58 +50,6 @@ class SignalLinkProvider(Protocol):
         ...
 
 
-class TaskBacklog:
-    """A queue of tasks that wait for the same group of runners."""
-
-    __slots__ = ("cpu", "io")
-
-    def __init__(self) -> None:
-        self.cpu: deque[Dispatch] = deque()
-        self.io: deque[Dispatch] = deque()
-
-    def __len__(self) -> int:
-        return len(self.cpu) + len(self.io)
-
-    def add(self, dispatch: Dispatch, *, in_front: bool = False) -> None:
-        """Queue a task. Its plan must be known."""
-        assert dispatch.profile is not None
-        waiting = self.io if dispatch.profile.kind.is_io else self.cpu
-        dispatch.queue = waiting
-        if in_front:
-            waiting.appendleft(dispatch)
-        else:
-            waiting.append(dispatch)
-
-    def take_all(self) -> list[Dispatch]:
-        """Remove and return all tasks."""
-        taken = [*self.cpu, *self.io]
-        self.cpu.clear()
-        self.io.clear()
-        return taken
-
-    def spread(self, runners: Sequence[RunnerSlot], settings: WorkerSettings) -> dict[int, list[Dispatch]]:
-        """Remove the tasks that the runners have capacity for, and return them by index in `runners`."""
-        usable = [
-            (index, runner)
-            for index, runner in enumerate(runners)
-            if runner.can_be_used and runner.process.unsent_bytes < UNSENT_BYTES_MAX  # type: ignore[union-attr]
-        ]
-        batches: dict[int, list[Dispatch]] = {}
-        if self.cpu:
-            loads = [
-                (runner.cpu_cost_us, index, settings.cpu_tasks_max - runner.cpu)
-                for index, runner in usable
-                if not runner.is_slow
-            ]
-            _spread(self.cpu, loads, PACK_US, batches)
-        if self.io:
-            counts = [
-                (float(runner.io), index, settings.io_tasks_max - runner.io) for index, runner in usable
-            ]
-            _spread(self.io, counts, 0.0, batches)
-        return batches
-
-
 class TaskAssigner:
     """Sends tasks to runners. A task that cannot be sent ends through `finish`, or waits for its plan."""
 
@@ -125,6 +63,7 @@ class TaskAssigner:
         access_broker: AccessBroker | None,
         may_write_until: Callable[[], float],
         finish: Callable[[Dispatch, TaskOutcome], None],
+        connections_of: Callable[[RunnerSlot], ConnectionTable],
     ) -> None:
         self._plans = plans
         self._key_source = key_source
@@ -133,6 +72,7 @@ class TaskAssigner:
         self._access_broker = access_broker
         self._may_write_until = may_write_until
         self._finish = finish
+        self._connections_of = connections_of
         self._next_ticket = 1
 
     def assign(self, runner: RunnerSlot, batch: list[Dispatch]) -> None:
@@ -147,7 +87,7 @@ class TaskAssigner:
         links: dict[int, LinkSigner] = {}
         with_egress_policy: set[int] = set()
         classified: dict[int, tuple[bytes, TaskKeys]] = {}
-        hidden: dict[int, tuple[tuple[str, str], ...]] = {}
+        connections: dict[int, tuple[int, tuple[tuple[str, str], ...]]] = {}
         is_encrypted: dict[str, bool] = {}  # by tenant, for this batch
         now = clocks.awake()
         known_hash = b""
@@ -206,7 +146,7 @@ class TaskAssigner:
             dispatch.assigned_at = now
             dispatch.times_assigned += 1
             runner.tasks[ticket] = dispatch
-            if not profile.kind.is_io:
+            if not dispatch.is_io:
                 dispatch.cost_us = profile.cost_us
                 runner.cpu_cost_us += dispatch.cost_us
                 runner.cpu += 1
@@ -218,12 +158,26 @@ class TaskAssigner:
                 and self._access_broker.has_egress_policy(tenant)
             ):
                 with_egress_policy.add(ticket)
-            if dispatch.hosted is not None and (handle := dispatch.hosted.handle) and handle.hidden:
-                hidden[ticket], process.has_secrets = handle.hidden, True
+            if dispatch.connection is not None and dispatch.access_session is not None:
+                table = self._connections_of(runner)
+                dispatch.handle = handle = table.handle_for(dispatch.connection, dispatch.access_session)
+                table.send(handle)
+                connections[ticket] = handle.number, handle.hidden
+                process.has_secrets |= bool(handle.hidden)
             tasks.append((ticket, dispatch.wall_s, start_by, task))
         if tasks:
             frames += encode_frame(
-                ToTasks(tasks, encrypted, secrets, tenants, links, with_egress_policy, classified, hidden)
+                ToTasks(
+                    tasks,
+                    encrypted,
+                    secrets,
+                    tenants,
+                    links,
+                    with_egress_policy,
+                    classified,
+                    connections,
+                    runner.is_io,
+                )
             )
         if has_new_plans:
             frames += self._plans.frames_to_forget(process)
@@ -251,39 +205,11 @@ def release(dispatch: Dispatch) -> None:
     runner = dispatch.runner
     assert runner is not None
     del runner.tasks[dispatch.ticket]
-    assert dispatch.profile is not None
-    if not dispatch.profile.kind.is_io:
+    if dispatch.handle is not None:
+        dispatch.handle.release()
+        dispatch.handle = None
+    if not dispatch.is_io:
         runner.cpu -= 1
         runner.cpu_cost_us = runner.cpu_cost_us - dispatch.cost_us if runner.cpu else 0.0
     dispatch.runner = None
     dispatch.ticket = 0
-
-
-def _spread(
-    backlog: deque[Dispatch],
-    loads: list[tuple[float, int, int]],
-    negligible: float,
-    batches: dict[int, list[Dispatch]],
-) -> None:
-    """Move tasks from the backlog into the batches of the least loaded slots.
-
-    `loads` holds (load, slot, free capacity). Loads up to `negligible` count as equal, and the lowest slot wins a tie.
-    """
-    heap = [
-        (load if load > negligible else negligible, slot, capacity, load)
-        for load, slot, capacity in loads
-        if capacity > 0
-    ]
-    heapq.heapify(heap)
-    while backlog and heap:
-        _, slot, capacity, load = heapq.heappop(heap)
-        batch = batches.setdefault(slot, [])
-        following = heap[0][:2] if heap else (math.inf, 0)
-        while backlog and capacity and (load if load > negligible else negligible, slot) < following:
-            dispatch = backlog.popleft()
-            batch.append(dispatch)
-            capacity -= 1
-            assert dispatch.profile is not None
-            load += 1.0 if dispatch.profile.kind.is_io else dispatch.profile.cost_us
-        if capacity and backlog:
-            heapq.heappush(heap, (max(load, negligible), slot, capacity, load))

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from node import clocks
 from node.language.messages import Usage
 from node.worker.messages import (
     AttemptLoss,
     LostCode,
+    PackageSetup,
     SegmentKind,
     StepError,
     TaskFrame,
@@ -23,7 +26,8 @@ from node.worker.task_errors import error_result, make_task_error, stop_error
 
 if TYPE_CHECKING:
     from node.worker.broker.access_broker import AccessSession
-    from node.worker.hosts.tasks import HostedTask
+    from node.worker.hosts.connection_handle import ConnectionHandle
+    from node.worker.hosts.interfaces import DecryptedConnection
     from node.worker.supervision.runner_slot import RunnerSlot
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -34,14 +38,30 @@ UNKNOWN_COST_US: Final = 1000.0
 OVERHEAD_US: Final = 10.0  # per task, in addition to its steps
 # The weight of the old estimate after a faster task. A slower task replaces the estimate.
 COST_DECAY: Final = 0.9
+ISOLATED_S: Final = 60.0
+"""The time for which an async step that has harmed its runner runs alone. It is four times longer with each repeat."""
 
 
 @dataclass(slots=True, eq=False)
 class SegmentProfile:
-    """A segment of a plan, with the estimated duration of its tasks."""
+    """A segment of a plan, with what the pool has learned about its tasks."""
 
     kind: SegmentKind
     cost_us: float = UNKNOWN_COST_US
+    busy_share: float = 1.0  # the share of its running time in which a CPU task needs a CPU
+    _isolated_until: float = field(default=0.0, init=False)
+    _isolated_s: float = field(default=0.0, init=False)
+
+    @property
+    def is_io(self) -> bool:
+        """Whether its tasks may run beside others on an event loop."""
+        return self.kind.is_io and (not self._isolated_until or self._isolated_until < clocks.awake())
+
+    def isolate(self, *, is_synchronous: bool = False) -> None:
+        """Run the segment's tasks one per runner, because it is synchronous, or has blocked or crashed a runner."""
+        if self.is_io and self.kind.python_steps and not self.kind.is_turn:
+            self._isolated_s = math.inf if is_synchronous else max(self._isolated_s * 4, ISOLATED_S)
+            self._isolated_until = clocks.awake() + self._isolated_s
 
     def learn_cost(self, wall_us: int) -> None:
         cost_us = wall_us + OVERHEAD_US
@@ -70,21 +90,20 @@ class Dispatch(msgspec.Struct, eq=False):
     access_session: AccessSession | None = None  # set if its steps may use the access broker
     # the linked secrets that its templates read, once they are fetched
     linked_secrets: dict[str, Any] | None = None
-    hosted: HostedTask | None = None  # set if its last step comes from a package
-
-    @property
-    def is_io(self) -> bool:
-        assert self.profile is not None
-        return self.profile.kind.is_io
+    is_io: bool = False  # It is routed to a runner that runs tasks concurrently.
+    is_stuck: bool = False  # It ignores its stop, and waits for the other writes of its runner to end.
+    package: PackageSetup | None = None  # set if it has steps of a package, once that is installed
+    connection: DecryptedConnection | None = None
+    handle: ConnectionHandle | None = None  # its connection in its runner
 
     @property
     def allowed_s(self) -> float:
         """The task's time limit, extended by the time that it has waited for secret stores."""
         return self.wall_s if self.access_session is None else self.wall_s + self.access_session.waited_s
 
-    def has_started(self, cpu_last_started: int) -> bool:
-        """Return whether the task may have started. I/O tasks start as soon as their runner reads them."""
-        return self.is_io or self.ticket <= cpu_last_started
+    def has_started(self, last_started: int) -> bool:
+        """Return whether the task may have started, given the newest ticket that its runner has started."""
+        return self.ticket <= last_started
 
     def error(self, code: str, message: str, *, retryable: bool = True) -> StepError:
         """Build an error that arose outside the step, in the same form as the language's own errors."""

@@ -56,7 +56,7 @@ class TaskHandover:
             dispatch.returns_to_leader = True
             if cancelled:
                 _announce_cancellation(dispatch)
-            if dispatch.runner is not None and not dispatch.is_io and dispatch.runner not in runners:
+            if dispatch.runner is not None and dispatch.runner not in runners:
                 runners.append(dispatch.runner)
         for runner in runners:
             if runner.process is not None:
@@ -100,10 +100,8 @@ class TaskHandover:
 
 
 def _announce_cancellation(dispatch: Dispatch) -> None:
-    """Tell the runner, the package host and the secret stores' client that the task's execution is cancelled."""
+    """Tell the runner and the secret stores' client that the task's execution is cancelled."""
     if dispatch.access_session is not None:
         dispatch.access_session.is_cancelled = True
-    if dispatch.hosted is not None:
-        dispatch.hosted.announce_cancellation()
     if dispatch.runner is not None and dispatch.runner.process is not None:
         dispatch.runner.process.send(encode_frame(ToCancelling(dispatch.ticket)))

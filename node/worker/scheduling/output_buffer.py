@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 
 from node.language.messages import try_number_of
-from node.language.v2.steps.code import CODE
 from node.worker.messages import FromHeartbeat, FromLog, LogLine, Stream, TaskHeartbeat, TaskOutcome
 from node.worker.shared_page import CPU_TICKET
 from node.worker.step_log import WITHHELD
@@ -71,7 +70,7 @@ class PoolOutputBuffer:
             step = message.step or (dispatch.profile.kind.step_id if dispatch.profile is not None else "")
             execution_id, segment, path, attempt = dispatch.key
             kind = dispatch.profile.kind if dispatch.profile is not None else None
-            is_turn = kind is not None and kind.step_type == CODE and kind.body is not None
+            is_turn = kind is not None and kind.is_turn
             line = LogLine(
                 message.text,
                 message.stream,

@@ -100,7 +100,7 @@ class PoolPlanCache:
             return []
         if message.error is not None:
             plan.error = message.error
-        else:
+        elif plan.segments is None:  # Each runner that loads the plan responds.
             plan.segments = [SegmentProfile(kind) for kind in message.segments]
         return self._waiting.pop(message.plan_hash, [])
 
@@ -183,7 +183,7 @@ class PoolPlanCache:
         ready = [runner for runner in self._runners if runner.can_be_used]
         if not ready:
             return
-        runner = min(ready, key=lambda runner: (runner.is_slow, runner.cpu))
+        runner = min(ready, key=lambda runner: (runner.is_slow, len(runner.tasks)))
         assert runner.process is not None
         runner.process.forget_plan(plan_hash)  # Resend it even if the runner has it, to get a response.
         runner.pending_plans.add(plan_hash)

@@ -7,9 +7,8 @@ import contextlib
 import os
 import signal
 import socket
-import subprocess
-from collections.abc import Mapping, Sequence
-from typing import IO, Final, NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from node.descriptors import open_process
 from node.helper_process import (
@@ -34,45 +33,91 @@ class LaunchSpec(NamedTuple):
     has_limit_supervisor: bool = False  # The child is the limit supervisor.
 
 
+class ChildChannels:
+    """The node's ends of a child's two sockets and two output pipes. Raises `OSError`.
+
+    `theirs` has the child's descriptors: inbox, outbox, standard output and standard error.
+    """
+
+    def __init__(self) -> None:
+        with contextlib.ExitStack() as unless_made:
+            pairs = [[unless_made.enter_context(end) for end in socket.socketpair()] for _ in range(2)]
+            pipes = []
+            for _ in range(2):
+                pipes.append(os.pipe())
+                for end in pipes[-1]:
+                    unless_made.callback(os.close, end)
+            unless_made.pop_all()
+        self.inbox, self.outbox = (ours for ours, _ in pairs)
+        self.outputs = [ours for ours, _ in pipes]
+        self.theirs = [*(end.detach() for _, end in pairs), *(end for _, end in pipes)]
+
+    def close_theirs(self) -> None:
+        """Close the child's ends, once it has them."""
+        while self.theirs:
+            os.close(self.theirs.pop())
+
+    def close(self) -> None:
+        """Close all descriptors."""
+        self.close_theirs()
+        self.inbox.close()
+        self.outbox.close()
+        while self.outputs:
+            os.close(self.outputs.pop())
+
+
+class StartedChild(NamedTuple):
+    """A new process. Once it has exited, `reap` kills its process group and passes its exit status to a callback."""
+
+    pid: int
+    pidfd: int
+    channels: ChildChannels
+    reap: Callable[[Callable[[int], None]], None]
+    has_limit_supervisor: bool = False
+
+
+def start_child(launch: LaunchSpec, arguments: Sequence[str], environment: Mapping[str, str]) -> StartedChild:
+    """Start a process, passing its inbox and outbox descriptors before `arguments`. Raises `OSError`.
+
+    Call this on the longest-lived thread, because the child is killed when the thread that started it exits.
+    """
+    channels = ChildChannels()
+    inbox, outbox, stdout, stderr = channels.theirs
+    with contextlib.ExitStack() as unless_started:
+        unless_started.callback(channels.close)
+        process = spawn(
+            [*launch.command, str(inbox), str(outbox), *arguments],
+            environment,
+            (inbox, outbox, *launch.descriptors),
+            stdout=stdout,
+            stderr=stderr,
+            detach="session",
+        )
+        unless_started.callback(reap, process)
+        channels.close_theirs()
+        pidfd = open_process(process.pid)
+        unless_started.pop_all()
+    return StartedChild(
+        process.pid, pidfd, channels, lambda done: done(reap(process)), launch.has_limit_supervisor
+    )
+
+
 class ChildProcess:
-    """A child process and its sockets. Subclasses interpret its messages."""
+    """A child process and its sockets. Subclasses interpret its messages. It needs a running event loop."""
 
-    def __init__(
-        self,
-        launch: LaunchSpec,
-        arguments: Sequence[str],
-        environment: Mapping[str, str],
-        *,
-        is_sandboxed: bool,
-    ) -> None:
-        """Start the process, passing its inbox and outbox descriptors before `arguments`.
-
-        This needs a running event loop. Call it on the longest-lived thread, because the child is killed when the
-        thread that started it exits. Raises `OSError`.
-        """
+    def __init__(self, child: StartedChild, *, is_sandboxed: bool) -> None:
         self._loop = asyncio.get_running_loop()
+        self._child = child
         self._unsent = bytearray()
         self._is_readable = True
         self._is_sandboxed = is_sandboxed
-        self._has_limit_supervisor = launch.has_limit_supervisor
+        self._is_reaped = False
         self._reap_timer: asyncio.TimerHandle | None = None
         self.is_dead = False
-        self._inbox, their_inbox = socket.socketpair()
-        self._outbox, their_outbox = socket.socketpair()
-        with their_inbox, their_outbox:
-            descriptors = (their_inbox.fileno(), their_outbox.fileno())
-            self._process = spawn(
-                [*launch.command, *map(str, descriptors), *arguments],
-                environment,
-                descriptors + launch.descriptors,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                detach="session",
-            )
-        self.pid = self._process.pid
-        self._pidfd = open_process(self.pid)
+        self.pid = child.pid
+        self._pidfd, self._inbox, self._outbox = child.pidfd, child.channels.inbox, child.channels.outbox
         self._output_since, self._output_bytes_left = 0.0, OUTPUT_BYTES_PER_S_MAX
-        self._outputs: dict[IO[bytes], tuple[str, bytearray]] = {}
+        self._outputs: dict[int, tuple[str, bytearray]] = {}
         self._watch()
 
     def _on_data(self, received: bytes) -> None:
@@ -92,11 +137,10 @@ class ChildProcess:
         self._outbox.setblocking(False)
         self._loop.add_reader(self._outbox.fileno(), self._read)
         self._loop.add_reader(self._pidfd, self._on_pidfd_ready)
-        for name, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
-            assert pipe is not None
-            os.set_blocking(pipe.fileno(), False)
+        for name, pipe in zip(("stdout", "stderr"), self._child.channels.outputs, strict=True):
+            os.set_blocking(pipe, False)
             self._outputs[pipe] = (name, bytearray())
-            self._loop.add_reader(pipe.fileno(), self._read_output, pipe)
+            self._loop.add_reader(pipe, self._read_output, pipe)
 
     @property
     def unsent_bytes(self) -> int:
@@ -120,14 +164,19 @@ class ChildProcess:
             self._unsent += memoryview(frames)[sent:]
             self._loop.add_writer(self._inbox.fileno(), self._write)
 
+    def send_descriptors(self, data: bytes, descriptors: Sequence[int]) -> None:
+        """Send a few bytes together with copies of the descriptors. Raises `OSError`."""
+        socket.send_fds(self._inbox, [data], descriptors)
+
     def kill(self) -> None:
         """Kill the child and the processes that its steps started. `_on_exit` is called later."""
-        if not self.is_dead:
+        if not self._is_reaped:
             with contextlib.suppress(ProcessLookupError):
-                if self._has_limit_supervisor:  # The limit supervisor kills the others and exits last.
+                if self._child.has_limit_supervisor:  # The limit supervisor kills the others and exits last.
                     os.kill(self.pid, signal.SIGTERM)
                     os.kill(self.pid, signal.SIGCONT)
                 else:
+                    os.kill(self.pid, signal.SIGKILL)  # A new fork does not lead its group yet.
                     os.killpg(self.pid, signal.SIGKILL)
 
     def _write(self) -> None:
@@ -168,14 +217,14 @@ class ChildProcess:
                 self._reap_timer.cancel()
                 self._loop.call_soon(self._reap)
 
-    def _read_output(self, pipe: IO[bytes]) -> None:
+    def _read_output(self, pipe: int) -> None:
         name, pending = self._outputs[pipe]
         try:
-            received = os.read(pipe.fileno(), READ_BYTES)
+            received = os.read(pipe, READ_BYTES)
         except BlockingIOError:
             return
         if not received:
-            self._loop.remove_reader(pipe.fileno())
+            self._loop.remove_reader(pipe)
             received = b"\n" if pending else b""
         pending += received
         *lines, rest = bytes(pending).split(b"\n")
@@ -215,9 +264,12 @@ class ChildProcess:
             self._reap()
 
     def _reap(self) -> None:
-        """Deliver the child's remaining messages, release its resources, and report its exit."""
         self._reap_timer = None
-        status = reap(self._process)  # This also kills the processes that its steps started.
+        self._is_reaped = True
+        self._child.reap(self._on_reaped)  # This also kills the processes that its steps started.
+
+    def _on_reaped(self, status: int) -> None:
+        """Deliver the child's remaining messages, release its resources, and report its exit."""
         if self._is_sandboxed and 128 < status <= 128 + signal.SIGRTMAX:
             status = 128 - status  # bubblewrap reports signal N as 128 + N.
         while self._read_once():
@@ -227,11 +279,9 @@ class ChildProcess:
         self._loop.remove_writer(self._inbox.fileno())
         for pipe in self._outputs:
             self._read_output(pipe)
-            self._loop.remove_reader(pipe.fileno())
-            pipe.close()
+            self._loop.remove_reader(pipe)
         os.close(self._pidfd)
-        self._inbox.close()
-        self._outbox.close()
+        self._child.channels.close()
         self._on_exit(status)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections import OrderedDict
 from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 
@@ -18,7 +18,10 @@ from node.language.packages.descriptions import PackageDescription
 from node.values.encryption import TenantKeys
 from node.worker.messages import FromRunner, RunnerSettings, ToForget, ToPlan
 from node.worker.shared_page import SharedPage, create_page
-from node.worker.supervision.child_process import ChildProcess, LaunchSpec
+from node.worker.supervision.child_process import ChildProcess, LaunchSpec, StartedChild, start_child
+
+if TYPE_CHECKING:
+    from node.worker.hosts.connection_table import ConnectionTable
 
 _decoder: Final = msgspec.msgpack.Decoder(FromRunner)
 
@@ -45,35 +48,46 @@ class RunnerProcess(ChildProcess):
     """A child process that runs `node.worker.runner`, and the sockets to it."""
 
     def __init__(
-        self,
-        settings: RunnerSettings,
-        environment: Mapping[str, str],
-        events: RunnerEvents,
-        launch: LaunchSpec = _DIRECT_LAUNCH,
+        self, child: StartedChild, page: SharedPage, settings: RunnerSettings, events: RunnerEvents
     ) -> None:
-        """Starts the process at once. Raises OSError."""
         self._events = events
         self._splitter = FrameSplitter(settings.frame_bytes_max)
+        self.page = page
         # hash -> bytes of JSON, least recently used first
         self.plans: OrderedDict[bytes, int] = OrderedDict()
         self.plan_bytes = 0
         self.keys: dict[str, TenantKeys] = {}  # the keys sent to it, by tenant
         self.has_secrets = False  # It has at some point received secrets or classified values.
+        self.connections: ConnectionTable | None = None  # set by the first task with a connection
+        super().__init__(child, is_sandboxed=settings.is_sandboxed)
+
+    @classmethod
+    def start(
+        cls,
+        settings: RunnerSettings,
+        environment: Mapping[str, str],
+        events: RunnerEvents,
+        launch: LaunchSpec = _DIRECT_LAUNCH,
+    ) -> RunnerProcess:
+        """Start a new interpreter. Raises `OSError`."""
+        if settings.package is not None:  # The order of a set must be the same in a replay.
+            environment = {**environment, "PYTHONHASHSEED": "0"}
         page_descriptor = create_page()
         try:
-            self.page = SharedPage(page_descriptor)
+            page = SharedPage(page_descriptor)
             command = [*launch.command, *module_command("node.worker.runner")]
-            super().__init__(
+            child = start_child(
                 LaunchSpec(command, (page_descriptor, *launch.descriptors), launch.has_limit_supervisor),
                 [str(page_descriptor), str(settings.frame_bytes_max)],
                 environment,
-                is_sandboxed=settings.is_sandboxed,
             )
         finally:
             os.close(page_descriptor)
         if launch.has_limit_supervisor and not settings.is_sandboxed:
-            settings = msgspec.structs.replace(settings, parent_pid=self.pid)
-        self.send(encode_frame(settings))
+            settings = msgspec.structs.replace(settings, parent_pid=child.pid)
+        process = cls(child, page, settings, events)
+        process.send(encode_frame(settings))
+        return process
 
     def frames_for_plan(
         self, plan_hash: bytes, definition: bytes, packages: tuple[PackageDescription, ...] = ()
@@ -115,5 +129,7 @@ class RunnerProcess(ChildProcess):
         self._events.on_output(self, stream, text)
 
     def _on_exit(self, status: int) -> None:
+        if self.connections is not None:
+            self.connections.close()
         self._events.on_death(self, status)
         self.page.close()

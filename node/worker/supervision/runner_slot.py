@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from node import clocks
 from node.worker.messages import LostCode, StepError
 from node.worker.scheduling.dispatch import Dispatch
-from node.worker.shared_page import CPU_LAST_STARTED, CPU_TICKET, LOOP_TICKET
+from node.worker.shared_page import CPU_TICKET, CPU_WRITING, LAST_STARTED, LOOP_TICKET
 from node.worker.supervision.runner_process import RunnerProcess
+
+if TYPE_CHECKING:
+    from node.worker.supervision.supervisor import RunnerSupervisor
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +34,8 @@ class LostRunner:
     kill_reason: KillReason | None
     tasks: dict[int, Dispatch]
     running: int  # ticket of the running task; 0 if idle or waiting for I/O
-    cpu_last_started: int
+    last_started: int
+    cpu_writing: int  # ticket of the newest CPU task whose write had started
 
 
 class BusyTime:
@@ -62,22 +66,23 @@ class BusyTime:
 
 @dataclass(slots=True, eq=False)
 class RunnerSlot:
-    """A slot of the pool, with its current process and its assigned tasks.
+    """A runner of the pool, with its process and its assigned tasks.
 
     The supervisor owns `process`, `is_ready` and `kill_reason`. The pool owns the rest.
     """
 
-    slot: int
+    is_io: bool = False  # It runs I/O tasks concurrently. Otherwise it runs CPU tasks, one at a time.
+    supervisor: RunnerSupervisor | None = None  # None for a sandboxed or dedicated runner
     is_sandboxed: bool = False  # A sandboxed runner is not restarted, and is owned by a `SandboxedRunner`.
     process: RunnerProcess | None = None
     is_ready: bool = False
     kill_reason: KillReason | None = None
-    failed_starts: int = 0  # since a runner was last ready
-    start_timer: asyncio.TimerHandle | None = None  # the startup timeout, or the restart delay
-    is_leaving: bool = False  # The pool has shrunk, and this slot is surplus.
+    is_leaving: bool = False  # It gets no new tasks, and exits after its last one.
+    is_worn: bool = False  # It has a stuck step or too little memory, so it is leaving for good.
     is_retired: bool = False  # Its process was stopped because it is no longer needed.
 
-    is_slow: bool = False  # Its CPU task is slow, so no more are queued on it.
+    is_slow: bool = False  # Its CPU task is slow, or its event loop is blocked, so it gets no more tasks.
+    loop_load: float = 0.0  # the recent share of time in which its event loop ran steps
     tasks: dict[int, Dispatch] = field(default_factory=dict)  # by ticket, ascending
     cpu: int = 0  # number of CPU tasks in `tasks`
     cpu_cost_us: float = 0.0  # their estimated total duration
@@ -95,6 +100,7 @@ class RunnerSlot:
             and self.process is not None
             and self.kill_reason is None
             and not self.is_leaving
+            and not self.is_worn
             and not self.is_retired
         )
 
@@ -111,7 +117,13 @@ class RunnerSlot:
         words = self.process.page.words
         running = words[CPU_TICKET] or words[LOOP_TICKET]
         lost = LostRunner(
-            self.process.pid, status, self.kill_reason, self.tasks, running, words[CPU_LAST_STARTED]
+            self.process.pid,
+            status,
+            self.kill_reason,
+            self.tasks,
+            running,
+            words[LAST_STARTED],
+            words[CPU_WRITING],
         )
         self.process = self.kill_reason = None
         self.is_ready = self.is_slow = self.is_retired = False

@@ -1,10 +1,13 @@
-"""Starts the runner processes of a pool, and immediately replaces those that die.
+"""Starts the runners that have the same code loaded, and immediately replaces those that die.
 
-A runner that dies during startup is retried with exponential backoff. While the node itself is starting, such a failure
-is fatal, because a module that does not load now will not load later. The supervisor does not interpret tasks.
+The code is imported once, in a template process, from which the runners are forked (`template.py`). If the import has
+left something that forks must not share, each runner imports the code itself.
 
-The first `count` entries of `runners` are the slots, and `resize` changes that number. A runner beyond them is
-*leaving*: it gets no new tasks, and exits when it has none left.
+A failed start is retried with exponential backoff. While the node itself is starting, such a failure is fatal, because
+a module that does not load now will not load later. The supervisor does not interpret tasks.
+
+`resize` sets the number of runners for CPU tasks or for I/O tasks. A runner beyond that number is *leaving*: it gets no
+new tasks, and exits when it has none left.
 """
 
 from __future__ import annotations
@@ -13,18 +16,23 @@ import asyncio
 import logging
 import os
 import sys
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
+
+from msgspec.structs import replace
 
 from node.errors import ThaiyyalError
-from node.worker.messages import FromFailed, FromReady, FromRunner, RunnerSettings
+from node.worker.messages import FromFailed, FromReady, FromRunner, PackageSetup, RunnerSettings
 from node.worker.settings import WorkerSettings, language_settings_to_plain
 from node.worker.supervision.child_process import exit_text
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.template import RunnerTemplate
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger("thaiyyal.worker")
+
+_STARTS_MAX: Final = max(os.cpu_count() or 1, 4)  # More concurrent starts would only slow each other down.
 
 
 class WorkerStartFailed(ThaiyyalError):
@@ -46,189 +54,237 @@ class SupervisorEvents(Protocol):
     def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None: ...
 
     def on_lost(self, lost: LostRunner) -> None:
-        """Handle the loss of a ready runner. Its slot is refilled unless the supervisor is closing."""
+        """Handle the loss of a ready runner. It is replaced unless the supervisor is closing."""
 
 
 class RunnerSupervisor:
-    """Keeps a runner process in each slot of a pool. Runs on the event loop that called `start`."""
+    """Keeps the requested number of runners for `--load` modules, or for one package. Runs on one event loop."""
 
-    def __init__(self, slots: int, settings: WorkerSettings, events: SupervisorEvents) -> None:
-        self.count = slots
-        self.runners = [RunnerSlot(slot) for slot in range(slots)]
+    def __init__(
+        self, settings: WorkerSettings, events: SupervisorEvents, package: PackageSetup | None = None
+    ) -> None:
+        self.counts: Final = {True: 0, False: 0}  # by `RunnerSlot.is_io`
+        self.runners: Final[list[RunnerSlot]] = []  # oldest first
         self.start_error: str | None = None  # why the last runner could not start
         self.runners_started = 0
         self.runners_lost = 0
         self.is_closing = False
+        self.on_start_failed: Callable[[str], None] = lambda reason: None
+        import_path = [path or os.getcwd() for path in sys.path]
         self._settings = settings
+        self._runner_settings = runner_settings(settings, import_path, package)
+        self._environment = settings.scrubbed_environment(os.environ, import_path)
         self._events = events
         self._by_process: dict[RunnerProcess, RunnerSlot] = {}
+        self._starting: dict[RunnerProcess, asyncio.TimerHandle] = {}  # with their startup timeouts
+        self._template: RunnerTemplate | None = None
+        self._can_fork = True
+        self._failure = ""  # of the start that is in progress
+        self._failed_starts = 0  # since a runner was last ready
+        self._retry: asyncio.TimerHandle | None = None
         self._started: asyncio.Future[None] | None = None
-        self._all_dead = asyncio.Event()
+        self._exited = asyncio.Event()
 
-    async def start(self) -> None:
-        """Returns when all runners are ready. Raises WorkerStartFailed, with nothing left running."""
-        self._loop = asyncio.get_running_loop()
-        self._started = self._loop.create_future()
-        self._import_path = [path or os.getcwd() for path in sys.path]
-        self._environment = self._settings.scrubbed_environment(os.environ, self._import_path)
+    async def start(self, count: int) -> None:
+        """Start runners for CPU tasks, and wait for them. Raises `WorkerStartFailed`, with nothing left running."""
+        if not count:
+            return
+        self._started = asyncio.get_running_loop().create_future()
         try:
-            for runner in self.runners:
-                self._spawn(runner)
-            if not self.runners:
-                self._started.set_result(None)
+            self.resize(count)
             await self._started
-        except OSError as error:
-            await self.close()
-            raise WorkerStartFailed(f"no runner process can be started: {error}") from error
         except (WorkerStartFailed, asyncio.CancelledError):
             await self.close()
             raise
 
-    async def close(self) -> None:
-        """Kill all runners and wait until they are gone. Idempotent."""
+    def kill_all(self) -> None:
+        """Kill all processes, and start no more."""
         self.is_closing = True
+        if self._retry is not None:
+            self._retry.cancel()
+        for process in self._by_process:
+            process.kill()
+        self._reconcile()
+
+    async def close(self) -> None:
+        """Kill all processes and wait until they are gone. Idempotent."""
+        self.kill_all()
+        while self.has_processes:
+            self._exited.clear()
+            await self._exited.wait()
+
+    @property
+    def has_processes(self) -> bool:
+        """Whether a runner or the template has not exited yet."""
+        return bool(self._by_process) or self._template is not None
+
+    def resize(self, count: int, *, is_io: bool = False) -> None:
+        """Set the number of runners of one kind. New ones are used once they are ready."""
+        self.counts[is_io] = count
+        self._reconcile()
+
+    def release(self, runner: RunnerSlot) -> None:
+        """Replace a runner that has become worn, and stop a leaving one that has no work left."""
+        if not runner.is_leaving or not runner.tasks:
+            self._reconcile()
+
+    def _reconcile(self) -> None:
+        kept = {True: 0, False: 0}
         for runner in self.runners:
-            self._cancel_start(runner)
-            if runner.process is not None:
+            if runner.is_retired or runner.kill_reason is not None or runner.process is None:
+                continue
+            runner.is_leaving = runner.is_worn or kept[runner.is_io] >= self.counts[runner.is_io]
+            kept[runner.is_io] += not runner.is_leaving
+            if runner.is_leaving and not runner.tasks and not runner.pending_plans:
+                runner.is_retired = True
                 runner.process.kill()
-        while self._by_process:
-            self._all_dead.clear()
-            await self._all_dead.wait()
+        missing = 0 if self.is_closing else sum(self.counts.values()) - sum(kept.values())
+        if missing and self._retry is None:
+            try:
+                self._start_runners(missing)
+            except OSError as error:
+                self._start_failed(f"no runner process can be started: {error}")
+        elif not missing and not self.runners and self._template is not None:
+            self._template.end()
 
-    def resize(self, count: int) -> None:
-        """Set the number of slots. New runners are used once ready, and surplus ones exit on `retire`."""
-        self.count = count
-        self.runners += [RunnerSlot(slot) for slot in range(len(self.runners), count)]
-        for runner in self.runners:
-            runner.is_leaving = runner.slot >= count
-            if runner.process is None:
-                if runner.is_leaving:
-                    self._cancel_start(runner)
-                elif runner.start_timer is None:
-                    self._spawn_or_wait(runner)
-        self._drop_surplus_slots()
+    # ---- starting
 
-    def retire(self, runner: RunnerSlot) -> None:
-        """Stop a leaving runner that has no tasks left."""
-        assert runner.is_leaving, "there are slots enough for the others"
-        assert not runner.tasks, "nothing that runs is ended"
-        if runner.process is not None and not runner.is_retired:
-            runner.is_retired = True
-            runner.process.kill()
+    def _start_runners(self, missing: int) -> None:
+        template = self._template
+        if not self._can_fork:
+            for _ in range(min(missing, _STARTS_MAX - len(self._starting))):
+                self._add(RunnerProcess.start(self._runner_settings, self._environment, self))
+        elif template is None:
+            process = RunnerProcess.start(
+                replace(self._runner_settings, is_template=True), self._environment, self
+            )
+            self._template = RunnerTemplate(process, self._runner_settings, self, self._on_forked)
+            self._limit_start(process)
+        elif template.is_ready:
+            for _ in range(min(missing, _STARTS_MAX) - template.pending):
+                template.fork()
 
-    def _drop_surplus_slots(self) -> None:
-        while len(self.runners) > self.count and self.runners[-1].process is None:
-            self.runners.pop()
+    def _on_forked(self, process: RunnerProcess | None) -> None:
+        if process is None:
+            self._start_failed("no runner process can be started: the system refuses to fork")
+            return
+        self._add(process)
+        if self.is_closing:
+            process.kill()
+        self._reconcile()
 
-    def _cancel_start(self, runner: RunnerSlot) -> None:
-        if runner.start_timer is not None:
-            runner.start_timer.cancel()
-            runner.start_timer = None
+    def _add(self, process: RunnerProcess) -> None:
+        io_runners = sum(
+            each.is_io and not (each.is_worn or each.is_retired or each.kill_reason) for each in self.runners
+        )
+        runner = self._by_process[process] = RunnerSlot(io_runners < self.counts[True], self, process=process)
+        self.runners.append(runner)
+        self.runners_started += 1
+        if process not in self._starting:
+            self._limit_start(process)
+
+    def _limit_start(self, process: RunnerProcess) -> None:
+        def give_up() -> None:
+            self._failure = f"it did not load within {self._settings.start_timeout_s:g} s"
+            process.kill()
+
+        self._starting[process] = asyncio.get_running_loop().call_later(
+            self._settings.start_timeout_s, give_up
+        )
+
+    def _on_ready(self, process: RunnerProcess, message: FromReady) -> None:
+        template = self._template
+        is_template = template is not None and process is template.process
+        if is_template and not message.is_template:  # It runs tasks instead.
+            self._template, self._can_fork = None, False
+            self._add(process)
+        self._starting.pop(process).cancel()
+        runner = self._by_process.get(process)
+        if runner is not None:
+            runner.is_ready, self._failed_starts = True, 0
+        elif template is not None:
+            template.is_ready = True
+        self._reconcile()
+        started = self._started
+        if (
+            started
+            and not started.done()
+            and sum(each.is_ready for each in self.runners) >= self.counts[False]
+        ):
+            started.set_result(None)
+        if runner is not None:
+            self._events.on_ready(runner)
+
+    def _start_failed(self, reason: str) -> None:
+        self.start_error, self._failure = reason, ""
+        if self._retry is None:
+            settings = self._settings
+            delay_s = backoff_s(self._failed_starts, settings.restart_delay_s, settings.restart_delay_s_max)
+            self._failed_starts += 1
+            self._retry = asyncio.get_running_loop().call_later(delay_s, self._start_again)
+        if self._started is not None and not self._started.done():
+            self._started.set_exception(WorkerStartFailed(reason))
+            return
+        log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        self.on_start_failed(reason)
+
+    def _start_again(self) -> None:
+        self._retry = None
+        self._reconcile()
 
     # ---- RunnerEvents
 
     def on_message(self, process: RunnerProcess, message: FromRunner) -> None:
-        runner = self._by_process[process]
-        match message:
-            case FromReady():
-                self._on_ready(runner)
-            case FromFailed():
-                self.start_error = message.message
-            case _:
-                self._events.on_message(runner, message)
+        if process in self._starting:
+            if isinstance(message, FromReady):
+                self._on_ready(process, message)
+            elif isinstance(message, FromFailed):
+                self._failure = message.message[:4000]
+        elif (runner := self._by_process.get(process)) is not None:
+            self._events.on_message(runner, message)
+        elif self._template is not None:
+            self._template.on_message(message)
 
     def on_garbage(self, process: RunnerProcess, reason: str) -> None:
-        self._events.on_garbage(self._by_process[process], reason)
+        if (runner := self._by_process.get(process)) is None:
+            process.kill()
+        else:
+            self._events.on_garbage(runner, reason)
 
     def on_output(self, process: RunnerProcess, stream: str, text: str) -> None:
-        self._events.on_output(self._by_process[process], stream, text)
+        self._events.on_output(self._by_process.get(process) or RunnerSlot(process=process), stream, text)
 
     def on_death(self, process: RunnerProcess, status: int) -> None:
-        runner = self._by_process.pop(process)
-        was_ready, was_retired = runner.is_ready, runner.is_retired
-        lost = runner.record_exit(status)
-        self._cancel_start(runner)
-        if not self._by_process:
-            self._all_dead.set()
-        if self.is_closing:
-            self._events.on_lost(lost)
-        elif was_retired or runner.is_leaving:
-            if not was_retired and was_ready:
-                self._log_loss(lost)
-            self._refill_slot(runner)
-            self._events.on_lost(lost)
-        elif was_ready:
-            self._log_loss(lost)
-            self._spawn_or_wait(runner)
-            self._events.on_lost(lost)
+        runner, timer = self._by_process.pop(process, None), self._starting.pop(process, None)
+        self._exited.set()
+        if runner is None:
+            assert self._template is not None
+            template, self._template = self._template, None
+            is_expected = template.is_ending
+            template.on_death()
         else:
-            self._start_failed(runner, status)
-
-    def _refill_slot(self, runner: RunnerSlot) -> None:
-        """Drop the slot of a leaving runner that has exited, or refill it if the pool has grown again."""
-        if runner.is_leaving:
-            self._drop_surplus_slots()
-        else:
-            self._spawn_or_wait(runner)
-
-    # ---- starting
-
-    def _spawn(self, runner: RunnerSlot) -> None:
-        """Start a process for the slot. Raises `OSError` if the system cannot create one."""
-        settings = self._settings
-        runner.start_timer = None
-        runner.process = RunnerProcess(runner_settings(settings, self._import_path), self._environment, self)
-        self._by_process[runner.process] = runner
-        self.runners_started += 1
-        runner.start_timer = self._loop.call_later(settings.start_timeout_s, self._on_start_timeout, runner)
-
-    def _spawn_or_wait(self, runner: RunnerSlot) -> None:
-        try:
-            self._spawn(runner)
-        except OSError as error:
-            self.start_error = f"no runner process can be started: {error}"
-            self._restart_later(runner)
-
-    def _on_ready(self, runner: RunnerSlot) -> None:
-        self._cancel_start(runner)
-        runner.is_ready = True
-        runner.failed_starts = 0
-        assert self._started is not None
-        if not self._started.done() and all(runner.is_ready for runner in self.runners):
-            self._started.set_result(None)
-        self._events.on_ready(runner)
-
-    def _on_start_timeout(self, runner: RunnerSlot) -> None:
-        if runner.process is not None:
-            self.start_error = f"the runner was not ready after {self._settings.start_timeout_s:g} s"
-            runner.process.kill()
-
-    def _start_failed(self, runner: RunnerSlot, status: int) -> None:
-        reason = self.start_error or f"the runner exited during startup: {exit_text(status)}"
-        self.start_error = reason
-        assert self._started is not None
-        if not self._started.done():
-            self._started.set_exception(WorkerStartFailed(reason))
-            return
-        log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
-        self._restart_later(runner)
-
-    def _restart_later(self, runner: RunnerSlot) -> None:
-        settings = self._settings
-        delay_s = backoff_s(runner.failed_starts, settings.restart_delay_s, settings.restart_delay_s_max)
-        runner.failed_starts += 1
-        runner.start_timer = self._loop.call_later(delay_s, self._spawn_or_wait, runner)
-
-    def _log_loss(self, lost: LostRunner) -> None:
-        self.runners_lost += 1
-        log_loss(lost)
+            self.runners.remove(runner)
+            is_expected = runner.is_retired
+        if timer is not None:
+            timer.cancel()
+            if not is_expected and not self.is_closing:
+                self._start_failed(self._failure or f"the runner exited during startup: {exit_text(status)}")
+        self._reconcile()
+        if runner is not None and timer is None:
+            lost = runner.record_exit(status)
+            if not is_expected and not self.is_closing:
+                self.runners_lost += 1
+                log_loss(lost)
+            self._events.on_lost(lost)
 
 
-def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> RunnerSettings:
+def runner_settings(
+    settings: WorkerSettings, import_path: Sequence[str], package: PackageSetup | None = None
+) -> RunnerSettings:
     """Build the settings that are sent as a runner's first message."""
     return RunnerSettings(
         parent_pid=os.getpid(),
-        load=settings.load,
+        load=settings.load if package is None or package.needs_modules else (),
         import_path=tuple(import_path),
         language=language_settings_to_plain(settings.language),
         address_space_bytes_max=settings.address_space_bytes_max,
@@ -236,7 +292,7 @@ def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> Run
         result_bytes_max=settings.result_bytes_max,
         loop_bytes_max=settings.loop_bytes_max,
         frame_bytes_max=settings.frame_bytes_max,
-        stop_grace_s=settings.stop_grace_s,
+        stop_grace_s=settings.host_stop_grace_s,
         log_line_bytes_max=settings.log_line_bytes_max,
         log_bytes_per_attempt_max=settings.log_bytes_per_attempt_max,
         http_clients=dict(settings.http_clients),
@@ -244,6 +300,7 @@ def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> Run
         payload_dir=settings.payload_dir,
         task_transform=settings.task_transform,
         user=settings.user,
+        package=package,
     )
 
 

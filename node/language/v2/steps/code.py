@@ -1,4 +1,4 @@
-"""The `code` step, which runs one turn of a workflow function in the host of its package.
+"""The `code` step, which runs one turn of a workflow function.
 
 thaiyyal/workflows/turns.py describes the request and the response. The coordinator's part is in
 node/coordinator/run/calls/.

@@ -1,0 +1,234 @@
+"""Imports a package into a runner, and calls its steps and workflow functions there."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from contextvars import Context, copy_context
+from functools import cached_property
+from importlib.machinery import PathFinder
+from typing import Any, Final, cast
+
+from node.language.errors import StepFailed
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.steps import step_type_of, step_types_of
+from node.language.steps.base import RunState, Services, Step, StepType
+from node.language.v2.steps.code import FUNCTION_PREFIX, function_type_name
+from node.language.values import Value
+from node.worker.messages import FromConnection, PackageSetup, ToConnection
+from node.worker.python_steps.package_errors import hides_possible_write
+from node.worker.python_steps.package_meters import unreported_meters
+from node.worker.python_steps.user_steps import (
+    CurrentAttempt,
+    StepTypesInvalid,
+    current_attempt,
+    from_result,
+    step_function,
+    to_plain,
+    to_step_failure,
+)
+from node.worker.runtime.attempts import RunnerOutbox, RunningAttempt
+from node.worker.runtime.background_loop import BackgroundLoop
+from thaiyyal import step_types
+from thaiyyal.contract import connections, triggers
+from thaiyyal.contract.module_context import ModuleContext
+from thaiyyal.contract.serialization import unpack
+from thaiyyal.host import wire
+from thaiyyal.host.loading import load_package
+from thaiyyal.host.shared_connections import ConnectionInstance, SharedConnection
+from thaiyyal.workflows import declarations
+from thaiyyal.workflows.function_run import FunctionRun, Log
+from thaiyyal.workflows.turns import TurnHandler, session_idle_s
+
+_SHARED_MODULES: Final = frozenset({"__main__", "msgspec", "node", "thaiyyal", *sys.stdlib_module_names})
+"""The modules that a package never replaces, because the runner and the package must agree on them."""
+
+
+class PackageCode:
+    """The package of this runner. `attach` must be called before its steps run."""
+
+    def __init__(self, setup: PackageSetup, folder: str) -> None:
+        """Import the package from `folder`. Raises `StepTypesInvalid`."""
+        for module in (step_types, declarations, connections, triggers):
+            vars(module)["_registered"].clear()  # A module from `--load` may have the same names.
+        _prefer_libraries_in(folder)
+        before = copy_context()
+        try:
+            load_package(setup.pin.partition("==")[0], folder, is_first=True)
+        except step_types.StepFailed as error:
+            raise StepTypesInvalid(error.message) from None
+        self._pin = setup.pin
+        self._module_context = ModuleContext(before)
+        self._functions = {name: self._function_of(each) for name, each in step_types.registered().items()}
+        self._connections: dict[int, SharedConnection] = {}  # owned by the reader thread
+        self._sweep: asyncio.TimerHandle | None = None
+
+    def attach(self, outbox: RunnerOutbox, background: BackgroundLoop) -> None:
+        """Connect the package to its runner, after any fork."""
+        self._outbox, self._background = outbox, background
+
+    def step_types_of(self, package: PackageDescription) -> Mapping[str, StepType]:
+        """Return the step types of a package in a plan. Only those of this package can run here."""
+        if package.pin != self._pin:
+            return step_types_of(package)
+        return {
+            name: step_type_of(self._pin, name, described, self._functions.get(name))
+            for name, described in package.runnable.items()
+        }
+
+    # ---- steps
+
+    def _function_of(self, declared: step_types.UserStepType) -> Callable[..., Any]:
+        function = step_function(declared, self._module_context)
+
+        def run_now(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+            attempt, instance, failure = _attempt(), None, None
+            shared = attempt.connection if step.id == attempt.kind.step_id else None
+            try:
+                if shared is not None:
+                    instance = self._background.wait(_check_out(shared, attempt))
+                return self._metered(
+                    function(step, inputs, state, services, instance and instance.task.result())
+                )
+            except StepFailed as error:
+                raise _with_doubt(declared.name, failure := error) from error.__cause__
+            finally:
+                if shared is not None and instance is not None:
+                    loop = instance.task.get_loop()
+                    loop.call_soon_threadsafe(shared.check_in, instance, failure and failure.__cause__)
+
+        async def run_async(
+            step: Step, inputs: Sequence[Value], state: RunState, services: Services
+        ) -> Value:
+            attempt, instance, failure = _attempt(), None, None
+            shared = attempt.connection if step.id == attempt.kind.step_id else None
+            try:
+                if shared is not None:
+                    instance = await _check_out(shared, attempt)
+                return self._metered(
+                    await function(step, inputs, state, services, instance and instance.task.result())
+                )
+            except StepFailed as error:
+                raise _with_doubt(declared.name, failure := error) from error.__cause__
+            finally:
+                if shared is not None and instance is not None:
+                    shared.check_in(instance, failure and failure.__cause__)
+
+        return run_async if declared.is_async else run_now
+
+    def _metered(self, result: Value) -> Value:
+        for meter, amount in unreported_meters(self._pin, result).items():
+            with suppress(
+                step_types.StepFailed
+            ):  # A metering limit must not fail a step that meters nothing itself.
+                current_attempt.get().report_metered(meter, amount)
+        return result
+
+    # ---- workflow functions
+
+    @cached_property
+    def _turns(self) -> TurnHandler:
+        return TurnHandler(lambda run: current_attempt.set(cast(CurrentAttempt, _FunctionOutput(run))))
+
+    async def run_turn(self, step: Step, inputs: Sequence[Value]) -> Value:
+        """Implement `Services.call_package`, which only the turns of workflow functions use here."""
+        attempt = _attempt()
+        plan = attempt.loaded.plan
+        if not attempt.kind.is_turn or plan.code_step is None:
+            raise StepFailed(
+                f"the package {self._pin} has no step {step.type}", code="package_missing", retryable=False
+            )
+        name = function_type_name(plan.steps[plan.code_step].step.raw).removeprefix(FUNCTION_PREFIX)
+        try:
+            with self._module_context.apply():
+                response = self._turns.handle(
+                    declarations.registered()[name], to_plain(step.data), cast(Log, attempt.report_log)
+                )
+        except (Exception, SystemExit) as error:
+            raise to_step_failure(error) from error
+        if self._sweep is None:
+            self._discard_idle()
+        return from_result(response, f"workflow {name}")
+
+    def _discard_idle(self) -> None:
+        self._turns.discard_idle()
+        later = asyncio.get_running_loop().call_later
+        self._sweep = (
+            later(session_idle_s / 4, self._discard_idle, context=Context()) if len(self._turns) else None
+        )
+
+    # ---- connections
+
+    def connection(self, number: int) -> SharedConnection:
+        """Return a connection that the node has sent."""
+        return self._connections[number]
+
+    def on_connection_frame(self, frame: ToConnection) -> None:
+        """Handle a frame from the node. The reader thread calls this."""
+        if frame.kind == wire.KEEP:
+            self._connections[frame.number] = SharedConnection(
+                self._send_frame, frame.number, *unpack(frame.body)
+            )
+        elif frame.kind == wire.RELEASE:
+            shared = self._connections.pop(frame.number)
+            if self._background.loop is not None:
+                self._background.loop.call_soon_threadsafe(shared.release)
+        elif frame.number in self._connections:
+            self._connections[frame.number].requests.resolve(frame.body)
+
+    def _send_frame(self, kind: int, number: int, body: bytes) -> None:
+        self._outbox.send(FromConnection(kind, number, body))
+
+
+class _FunctionOutput:
+    """Takes the place of the attempt inside a workflow function, which outlives its tasks and replays silently."""
+
+    def __init__(self, run: FunctionRun) -> None:
+        self._run = run
+
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        self._run.report_log(stream, text, fields)
+
+
+def _attempt() -> RunningAttempt:
+    return cast(RunningAttempt, current_attempt.get())
+
+
+async def _check_out(shared: SharedConnection, attempt: RunningAttempt) -> ConnectionInstance:
+    """Return an open instance of the connection, which must be checked in. Until then, nothing has been written."""
+    instance = shared.check_out()
+    if not instance.task.done() or instance.task.cancelled() or instance.task.exception():
+        has_started_write, attempt.has_started_write = attempt.has_started_write, False
+        try:
+            await asyncio.shield(instance.task)
+            if attempt.is_late:
+                attempt.is_deferred = True
+                raise StepFailed("the step may no longer start")
+        except BaseException as error:
+            shared.check_in(instance, error)
+            if not isinstance(error, Exception):
+                raise
+            failure = to_step_failure(error)
+            failure.in_doubt = False
+            raise failure from None
+        attempt.has_started_write = has_started_write
+    for host in shared.hosts:
+        attempt.step = attempt.kind.step_id
+        attempt.record_connection(host)
+    return instance
+
+
+def _with_doubt(name: str, error: StepFailed) -> StepFailed:
+    if _attempt().has_started_write and hides_possible_write(name, error.code, error.text):
+        error.in_doubt = True
+    return error
+
+
+def _prefer_libraries_in(folder: str) -> None:
+    """Forget the imported libraries that the package has its own version of. The runner's code keeps using its own."""
+    imported = {name.partition(".")[0] for name in sys.modules} - _SHARED_MODULES
+    replaced = {name for name in imported if PathFinder.find_spec(name, [folder]) is not None}
+    for name in [name for name in sys.modules if name.partition(".")[0] in replaced]:
+        del sys.modules[name]

@@ -1,0 +1,53 @@
+"""Runs the async work of a runner that has one task at a time, on an event loop in a separate thread.
+
+The loop starts when it is first needed, and keeps running between tasks, because connections live on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextvars import Context
+from typing import Any, TypeVar
+
+from node.worker.python_steps.user_steps import current_attempt
+from node.worker.runtime.attempts import RunningAttempt
+
+_T = TypeVar("_T")
+
+
+class BackgroundLoop:
+    """Lets the main thread wait for coroutines. `loop` is None until one has run."""
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.new_event_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
+
+    def wait(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+        """Run a coroutine of the current attempt, and block until it has ended, even if it is cancelled."""
+        attempt, done = current_attempt.get(), Future[_T]()
+        assert isinstance(attempt, RunningAttempt)
+
+        async def run() -> None:
+            attempt.background = asyncio.current_task()
+            try:
+                if attempt.stop is not None:
+                    coroutine.close()
+                    raise asyncio.CancelledError
+                done.set_result(await coroutine)
+            except BaseException as error:  # The main thread raises it.
+                done.set_exception(error)
+            attempt.background = None
+
+        if self.loop is None:
+            self.loop = self.new_event_loop()
+            Context().run(threading.Thread(target=self.loop.run_forever, name="loop", daemon=True).start)
+        self.loop.call_soon_threadsafe(self.loop.create_task, run())
+        return done.result()
+
+    def cancel(self, attempt: RunningAttempt) -> None:
+        """Cancel the coroutine of an attempt, if it has one. May be called from any thread."""
+        if self.loop is not None:
+            self.loop.call_soon_threadsafe(lambda: attempt.background and attempt.background.cancel())

@@ -1,0 +1,97 @@
+"""Turns a runner that has imported its code into a template, which forks the runners that do the work.
+
+A request is a four-byte number on the inbox. A 0 with five descriptors (inbox, outbox, standard output, standard error,
+shared page) requests a fork. Any other number is the process ID of a fork that has exited. The node's side is in
+node/worker/supervision/template.py.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import random
+import socket
+import sys
+import warnings
+from collections.abc import Set
+from typing import NamedTuple
+
+from node.worker.messages import FromForked, FromReaped
+from node.worker.runtime.attempts import RunnerOutbox
+
+
+class ForkedRunner(NamedTuple):
+    """The descriptors of a new runner."""
+
+    inbox: int
+    outbox: int
+    page: int
+
+
+def open_descriptors() -> set[int]:
+    """Return the descriptors of this process."""
+    return {int(name) for name in os.listdir("/proc/self/fd") if os.path.lexists(f"/proc/self/fd/{name}")}
+
+
+def can_fork(descriptors_before: Set[int]) -> bool:
+    """Return whether forks of this process would behave like processes that have each imported the code.
+
+    They would lack its threads, share its connections and files, and repeat each other's random numbers. Call this
+    before `gc.freeze`.
+    """
+    if not open_descriptors() <= descriptors_before or any(map(_is_own_generator, gc.get_objects())):
+        return False
+    with (
+        warnings.catch_warnings()
+    ):  # Libraries such as OpenBLAS stop their threads at a fork, and restart them later.
+        warnings.simplefilter("ignore", DeprecationWarning)
+        if not (pid := os.fork()):
+            os._exit(0)
+    os.waitpid(pid, 0)
+    return len(os.listdir("/proc/self/task")) == 1
+
+
+def _is_own_generator(found: object) -> bool:
+    """Return whether the object is a random number generator that a fork does not seed again."""
+    kind = type(found)
+    if issubclass(kind, random.Random):
+        names = getattr(sys.modules.get("tempfile"), "_name_sequence", None)
+        is_shared = found is vars(random)["_inst"] or found is getattr(names, "_rng", None)
+        return not is_shared and not issubclass(kind, random.SystemRandom)
+    return (
+        kind.__name__ in ("Generator", "RandomState")
+        and kind.__module__.startswith("numpy.random")
+        and found is not getattr(sys.modules.get("numpy.random.mtrand"), "_rand", None)
+    )
+
+
+def serve_forks(inbox: socket.socket, outbox: RunnerOutbox) -> ForkedRunner:
+    """Serve the node's requests until it is gone. Only forks return from this function."""
+    for stream in (sys.stdout, sys.stderr):
+        stream.flush()
+    while True:
+        request, descriptors, _, _ = socket.recv_fds(inbox, 4, 5)
+        if not request:
+            os._exit(0)
+        if pid := int.from_bytes(request, sys.byteorder):
+            outbox.send(FromReaped(pid, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
+            continue
+        try:
+            if not (pid := os.fork()):
+                return _detach(descriptors)
+        except OSError:
+            pid = 0
+        for descriptor in descriptors:
+            os.close(descriptor)
+        outbox.send(FromForked(pid))
+
+
+def _detach(descriptors: list[int]) -> ForkedRunner:
+    os.setsid()
+    inbox, outbox, stdout, stderr, page = descriptors
+    for descriptor, standard in ((stdout, 1), (stderr, 2)):
+        os.dup2(descriptor, standard)
+        os.close(descriptor)
+    if (numpy_random := sys.modules.get("numpy.random")) is not None:
+        numpy_random.seed()
+    return ForkedRunner(inbox, outbox, page)
