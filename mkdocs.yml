@@ -250,6 +250,7 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/triggers.md
           - reference/approvals.md
           - reference/connections.md
+          - reference/step-processes.md
           - reference/package-runtime.md
       - Testing and releases:
           - reference/test-runs.md
