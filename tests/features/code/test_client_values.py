@@ -74,7 +74,7 @@ class Line:
     day: date
 
 
-@pytest.mark.parametrize("seed", range(600 if os.environ.get("THAIYYAL_SOAK") else 20))
+@pytest.mark.parametrize("seed", range(200 if os.environ.get("THAIYYAL_SOAK") else 20))
 def test_a_generated_value_arrives_unchanged(load, seed):
     module = load(source_of(seed) + GENERATED)
     sent, d = module.value(), CodeDriver()

@@ -1,5 +1,6 @@
 """Tests that a history replays on another version of Python, or else that the error names both versions."""
 
+import gc
 import json
 import os
 import subprocess
@@ -31,6 +32,13 @@ def stored(python):
 
 def commands_of(history):
     return [(step, arguments, is_cancelled) for step, arguments, _, is_cancelled in history["calls"]]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def collect_coroutines():
+    """Destroy the unawaited coroutines while their warning is ignored, or it would fail a later test."""
+    yield
+    gc.collect()
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from node.coordinator.state.executions.scopes import is_compensated
 from tests.support.rigs.code_rig import CodeDriver
 
 INTERPRETER = """
-    undone = []
+    undone, seen_by_tree = [], {}
     @step_type("unbook")
     def unbook(**fields): undone.append(fields["what"])
 
@@ -31,7 +31,7 @@ INTERPRETER = """
         elif kind == "signal":
             seen.append(await ctx.signal("go"))
         elif kind == "child":
-            seen += await ctx.child(main, parts[0])
+            seen.append({"child": repr(parts[0]), "seen": await ctx.child(main, parts[0])})
         elif kind == "sequence":
             for part in parts:
                 await run(ctx, part, seen)
@@ -64,11 +64,13 @@ INTERPRETER = """
 
     @workflow
     async def main(ctx, tree: list):
-        seen = []
+        seen = seen_by_tree[repr(tree)] = []
         await run(ctx, tree, seen)
         return seen
 """
 SEEDS = 1500 if os.environ.get("THAIYYAL_SOAK") else 40
+CLEANUP_SEEDS = (835, 1021, 1187, 1266)
+"""In these, a cancelled task books in its `finally` block after the function has returned."""
 
 
 def random_tree(rng, names, depth, bookings=0):
@@ -108,11 +110,18 @@ def act(d, rng, may_fail):
             d.report(key)
 
 
-def check(seed, undone):
-    undone.clear()
+def received_by(module, tree):
+    """Yield the results that a function and its awaited children received, including those after their `return`."""
+    for each in module.seen_by_tree[tree]:
+        yield from received_by(module, each["child"]) if isinstance(each, dict) else [each]
+
+
+def check(seed, module):
+    module.undone.clear()
     rng, d = random.Random(seed), CodeDriver()
     may_fail, retries = seed % 2 == 1, 0
-    d.start(d.definitions["main"], {"tree": random_tree(rng, iter(range(10**6)), 3, rng.choice([0, 2, 10]))})
+    tree = random_tree(rng, iter(range(10**6)), 3, rng.choice([0, 2, 10]))
+    d.start(d.definitions["main"], {"tree": tree})
     for _ in range(5000):
         if d.state.executions.awake:
             act(d, rng, may_fail)
@@ -134,9 +143,9 @@ def check(seed, undone):
     assert errors <= {"refused", "cancelled", "cannot_continue"}, [x.error for x in d.executions.values()]
     written = Counter(each for each in d.written if each != "unbook")
     assert set(written.values()) <= {1}, "a write was repeated"
-    received = d.result() if d.root.status == "completed" else []
+    received = list(received_by(module, repr(tree))) if d.root.status == "completed" else []
     unwanted = [each for each in written if each.startswith("booking") and f"wrote {each}" not in received]
-    assert sorted(undone) == sorted(unwanted)
+    assert sorted(module.undone) == sorted(unwanted)
     d.turns.discard_idle(0)
     if seed % 10 == 0:
         d.check_recordings()
@@ -147,7 +156,12 @@ def test_every_execution_ends_and_no_write_is_repeated(load, first):
     module = load(INTERPRETER)
     for seed in range(first, min(first + 100, SEEDS)):
         try:
-            check(seed, module.undone)
+            check(seed, module)
         except Exception as error:
             error.add_note(f"seed {seed}")
             raise
+
+
+@pytest.mark.parametrize("seed", CLEANUP_SEEDS)
+def test_a_booking_that_cleanup_code_receives_stays_in_effect(load, seed):
+    check(seed, load(INTERPRETER))

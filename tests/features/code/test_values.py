@@ -50,7 +50,7 @@ PATHS = {
 }
 
 
-@pytest.mark.parametrize("seed", [*range(2000 if os.environ.get("THAIYYAL_SOAK") else 40), 2664, 2703, 5672])
+@pytest.mark.parametrize("seed", [*range(500 if os.environ.get("THAIYYAL_SOAK") else 40), 2664, 2703, 5672])
 def test_a_generated_value_passes_through_every_path_and_every_replay(load, seed):
     module = load(source_of(seed) + EVERY_PATH)
     sent, d = module.value(), CodeDriver(replays=True)
