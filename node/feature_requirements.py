@@ -132,6 +132,13 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for step in definition.steps
         if step.policy is not None and step.policy.resources is not None
     ]
+    needs += [
+        FeatureRequirement(
+            LEVEL_0_24, f"{places[step.id]}.policy.resources", "a deployed step has `resources`"
+        )
+        for step in definition.steps
+        if step.policy is not None and step.policy.resources is not None and definition.package_of(step)
+    ]
     labels_by_place = {"policy": definition.limits.labels}
     labels_by_place |= {
         f"{places[step.id]}.policy": step.policy.labels for step in definition.steps if step.policy

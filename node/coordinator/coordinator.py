@@ -50,6 +50,7 @@ from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.execution_duration import duration_s
+from node.feature_levels import LEVEL_0_24
 from node.identity.chain_signatures import ChainSigner
 from raft.driver import LeaderReady
 
@@ -119,6 +120,7 @@ class Coordinator:
             inline_bytes_max=self.settings.compile_inline_bytes_max,
             thread=run_blocking is None,
             packages=lambda: self.replica.state.packages.catalog,
+            may_merge=lambda: self.replica.state.level >= LEVEL_0_24,
         )
         self.authorizer = Authorizer(lambda: self.replica.state, self.clock, self.cluster_clock)
         self.deferred_starts = DeferredStarts(

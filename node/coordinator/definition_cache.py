@@ -25,7 +25,14 @@ from node.language.analysis.state_uses import StateUse
 from node.language.declared_types import DeclaredTypes
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification
 from node.language.messages import ControlPlan
-from node.language.packages.pins import NO_PACKAGES, Packages, missing_package_message, pins_in
+from node.language.packages.pins import (
+    NO_PACKAGES,
+    Packages,
+    merges_steps,
+    missing_package_message,
+    pins_in,
+    with_merging,
+)
 from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan
 from node.language.runtime.input_digest import EdgeInputUsage
@@ -78,8 +85,13 @@ class DefinitionCache:
         inline_bytes_max: int,
         thread: bool = True,
         packages: Callable[[], Packages] = lambda: NO_PACKAGES,
+        may_merge: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Create an empty cache. `packages` must return the same object until a package is added or removed."""
+        """Create an empty cache. `packages` must return the same object until a package is added or removed.
+
+        `may_merge` returns whether all nodes can merge the pure steps of packages.
+        """
+        self._may_merge = may_merge
         self._packages_now = packages
         self._packages = NO_PACKAGES
         self._sent = b""
@@ -117,10 +129,17 @@ class DefinitionCache:
         available = self._packages
         own = _pinned_packages(raw, available)
         compiled = await self.offload(len(raw), partial(self._compile, raw, own if name else available))
+        if not name and merges_steps(compiled.payload) and not self._may_merge():
+            compiled = await self.without_merging(compiled)
         if available is not self._packages_now():
             return await self.compiled(raw, name)
         self._remember(key, compiled)
         return compiled
+
+    async def without_merging(self, compiled: CompiledDefinition) -> CompiledDefinition:
+        """Compile a definition that merges steps again, so that each step of a package ends its segment."""
+        payload = with_merging(compiled.payload, merges=False)
+        return await self.compiled(payload, hashlib.sha256(payload).digest())
 
     async def compile_in_thread(self, raw: bytes) -> CompiledDefinition:
         """Compile a stored definition in the compiler's thread, without caching it. Raises like `compiled`."""

@@ -34,7 +34,8 @@ from node.language.messages import (
     WorkflowClassification,
 )
 from node.language.mocks.provided_results import GIVEN
-from node.language.policies.node_labels import segmentation_effect, with_labels
+from node.language.packages.segments import SegmentRules
+from node.language.policies.node_labels import with_labels
 from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
 from node.language.v2.key_scopes import key_owner_of, key_scopes_of
@@ -276,14 +277,15 @@ def _compile_level2(definition: Definition) -> Plan:
 def _finalize_segments(
     segments: Sequence[SegmentPlan], steps: Sequence[StepPlan], definition: Definition
 ) -> tuple[SegmentPlan, ...]:
-    """Add the workflow's labels to each segment, and the `package` and `repeatable` of its last step."""
+    """Add the workflow's labels to each segment, its `package`, and the `repeatable` of its last step."""
     found = list(segments)
     for segment in segments:
         last = definition.type_of(steps[segment.steps[-1]].step)
         if last is not None and last.parameters is not None:
-            found[segment.index] = replace(
-                segment, package=last.package, repeatable=last.parameters.repeatable
-            )
+            found[segment.index] = replace(segment, repeatable=last.parameters.repeatable)
+        if definition.packages:
+            pins = (definition.package_of(steps[index].step) for index in segment.steps)
+            found[segment.index] = replace(found[segment.index], package=next(filter(None, pins), ""))
     return with_labels(tuple(found), definition.limits.labels)
 
 
@@ -368,14 +370,17 @@ def _split_into_segments(definition: Definition, steps: Sequence[StepPlan]) -> l
     groups: list[list[int]] = []
     is_open = False
     waits = False
+    rules = SegmentRules(definition)
     for step in steps:
-        effect = segmentation_effect(definition, step.step, step.effect)
+        effect = rules.effect_of(step.step, step.effect)
         policy = step.step.policy
         alone = policy is not None and (effect == "pure" or policy.resources is not None)
+        is_open = is_open and rules.allows(len(groups), step.step, effect, waits=waits)
         if not is_open or alone or effect == "wait" or (waits and effect != "pure"):
             groups.append([])
             waits = effect == "wait"
         groups[-1].append(step.index)
+        rules.add(len(groups), step.step)
         is_open = effect in ("pure", "wait") and not alone
     return groups
 

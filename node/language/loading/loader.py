@@ -41,14 +41,15 @@ from node.language.packages.pins import (
     Packages,
     pins_in,
     select_packages,
+    with_merging,
     with_pins,
 )
+from node.language.packages.segments import has_mergeable_steps
 from node.language.packages.step_data import validate_step_arguments
 from node.language.packages.steps import step_types_of
 from node.language.policies.node_labels import effective_labels, find_label_conflicts, placeholder_step_types
 from node.language.policies.policy import (
     LEVEL2_FIELDS,
-    PACKAGE_RESOURCES_MESSAGE,
     PolicyInvalid,
     WorkflowPolicy,
     code_labels,
@@ -111,7 +112,12 @@ def _pin_packages(loaded: Definition, text: str) -> Definition:
     if not pins and not text.startswith(PINS_PREFIX):
         return loaded
     given = text.encode("utf-8", "replace")
-    canonical = given if pins and pins_in(given) == pins else with_pins(loaded.canonical, pins)
+    if pins and pins_in(given) == pins:
+        canonical = given
+    else:
+        canonical = with_pins(loaded.canonical, pins)
+        if pins and has_mergeable_steps(loaded):
+            canonical = with_merging(canonical, merges=True)
     if len(canonical) > body_bytes_max:
         raise _too_large(f"payload too large: more than {body_bytes_max} bytes")
     return replace(loaded, canonical=canonical, packages=pins)
@@ -486,11 +492,8 @@ class _Loader:
                     )  # Older releases reject even null.
                     if is_undo or plain_policy.get(name) not in (None, False):
                         raise PolicyInvalid(name, 'requires language version 2 ("language": 2)')
-                if step_policy.resources is not None and step_type is not None:
-                    if step_type.effect == "wait":
-                        raise PolicyInvalid("resources", wait_resources_message(type_name))
-                    if step_type.package:
-                        raise PolicyInvalid("resources", PACKAGE_RESOURCES_MESSAGE)
+                if step_policy.resources is not None and step_type is not None and step_type.effect == "wait":
+                    raise PolicyInvalid("resources", wait_resources_message(type_name))
             except PolicyInvalid as error:
                 self._problems.append(ValidationIssue(f"nodes[{index}].policy", str(error)))
         return Step(step_id, type_name, decoded, raw, step_policy, index)

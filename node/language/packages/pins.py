@@ -3,6 +3,9 @@
 The loader writes the pins at the very start of the canonical definition, after a space that no other canonical
 definition has there. The pins are therefore part of the hash, can be read without parsing the rest, and can be
 distinguished from editor data under the same key.
+
+A tab after the key marks a definition whose pure package steps are merged (`segments.py`). As whitespace, it does not
+make a new version. Nodes below feature level 21 do not recognize such pins, and write them again without the tab.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ NO_PACKAGES: Final[Packages] = MappingProxyType({})
 
 KEY: Final = "packages"
 PINS_PREFIX: Final = '{ "packages":'
+MERGING_PREFIX: Final = PINS_PREFIX + "\t"
 PACKAGE_STEP_HINT: Final = (
     "; a step from a package needs a cluster that has the package (`thaiyyal-node integrations list`)"
 )
@@ -36,7 +40,7 @@ BUNDLED_INTEGRATIONS: Final = frozenset(
     | {"rabbitmq", "redis", "s3", "slack", "sqlite", "ssh", "tables", "teams"}
 )
 """The names of the bundled integrations. The step types of each are named `NAME.…`."""
-_PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
+_PINNED: Final = re.compile(rb'\{ "packages":\t?\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
 _BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES}) - {CODE}
@@ -50,12 +54,23 @@ def pins_in(definition: bytes) -> tuple[str, ...]:
 
 def with_pins(canonical: bytes, pins: tuple[str, ...]) -> bytes:
     """Return the definition with exactly these pins. With none, its `packages` key remains but has no effect."""
-    if pins_in(canonical) == pins:
+    if pins_in(canonical) == pins and (pins or not merges_steps(canonical)):
         return canonical
     if not pins:
         return b"{" + canonical[2:]
     rest = _members(pair for pair in pairs_of(parse_definition_json(canonical)) if pair[0] != KEY)
     return f"{PINS_PREFIX}{_text(versions_of(pins))},{rest}}}".encode("utf-8", "backslashreplace")
+
+
+def merges_steps(definition: bytes) -> bool:
+    """Return whether a canonical definition is marked for merging the pure steps of its packages."""
+    return definition.startswith(MERGING_PREFIX.encode())
+
+
+def with_merging(pinned: bytes, *, merges: bool) -> bytes:
+    """Add or remove the mark for merging in a canonical definition that has pins."""
+    rest = pinned[len(PINS_PREFIX) :].removeprefix(b"\t")
+    return (MERGING_PREFIX if merges else PINS_PREFIX).encode() + rest
 
 
 def versions_of(pins: Iterable[str]) -> dict[str, str]:

@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
-from node.language.definition import Definition, ValidationIssue
+from node.language.definition import ValidationIssue
 from node.language.messages import SegmentPlan, StepPolicy
 from node.language.mocks.provided_results import TEST_RUN_TYPES
 from node.language.policies.placement import PREFERRED
@@ -91,13 +91,6 @@ def python_name(step: Step, level: int) -> str:
     if is_code_step(step, level):
         return function_type_name(step.data)
     return "" if step.type in (SHAPES if level == 2 else LEVEL1) or step.type in TEST_RUN_TYPES else step.type
-
-
-def segmentation_effect(definition: Definition, step: Step, effect: str) -> str:
-    """Return the effect to assume for a step when the plan is split into segments."""
-    if definition.packages and definition.package_of(step):
-        return "write"
-    return "write" if definition.required_labels and python_name(step, definition.level) else effect
 
 
 def placeholder_step_types(tree: Mapping[str, Any], own: Container[str] = ()) -> dict[str, StepType]:

@@ -40,11 +40,6 @@ batch_size_max: Final = 10_000
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """The flow control fields. They need language version 2, because their keys are version 2 expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt")
-PACKAGE_RESOURCES_MESSAGE: Final = (
-    "resources cannot be reserved for a step from a package, because it shares the package's host process; use "
-    "concurrency or labels"
-)
-"""The error message for a package step that declares `resources`."""
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 """The names that every key can read. A key in a loop body can also read `item`."""
 

@@ -11,6 +11,8 @@ import pytest
 from node.coordinator.oversized_steps import MemberResources, find_oversized_steps, member_resources_of
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, Unavailable
+from node.feature_levels import LEVEL_0_24
+from node.feature_requirements import feature_requirements_of
 from node.features.workflows.migrations.version_diff import diff_plans
 from node.language.definition import LoadError
 from node.language.loading.loader import load
@@ -166,11 +168,12 @@ def test_memory_max_of_a_write_is_warned_of() -> None:
 
 
 @pytest.mark.parametrize("level", [1, 2])
-def test_a_package_step_cannot_declare_resources(level: int) -> None:
+def test_resources_of_a_package_step_need_the_upgrade(level: int) -> None:
     flow = querying() | {"language": level}
     flow["nodes"][0]["policy"] = {"resources": {}}
-    with pytest.raises(LoadError, check=transcribed()):
-        compile_plan(load(flow, packages={"acme==1": acme("1")}))
+    plan = compile_plan(load(flow, packages={"acme==1": acme("1")}))
+    needs = feature_requirements_of(plan.definition, plan.control())
+    assert [each.path for each in needs if each.level == LEVEL_0_24] == ["nodes[0].policy.resources"]
 
 
 @pytest.mark.parametrize("level", [1, 2])

@@ -79,6 +79,7 @@ def test_a_version_that_is_left_out_is_the_newest_and_part_of_the_hash() -> None
     [
         json.dumps(querying(), indent=2),
         json.dumps(as_task(querying())),
+        '{"nodes":[{"id":"a","type":"acme.shout"},{"id":"b","type":"acme.shout"}]}',
         json.dumps(querying() | {"policy": {"labels": {"zone": "a"}}}),
         '{"NODES": [{"id": "a", "Type": "acme.shout"}], "x": -0, "x": 1.50, "y": 1e400, "z": "\\ud800"}',
         '{ "packages":{"acme":"1.9.0"},"packages":null,"nodes":[{"id":"a","type":"acme.shout"}]}',
@@ -93,7 +94,7 @@ def test_leaders_and_runners_make_the_same_plan_of_what_is_stored(text: str) -> 
 
 
 @pytest.mark.parametrize("key", ['{"acme":"7"}', '{"left-pad":"1.0.0"}', "[1]", '"x"'])
-@pytest.mark.parametrize("start", ['{"packages":', '{ "packages":'])
+@pytest.mark.parametrize("start", ['{"packages":', '{ "packages":', '{ "packages":\t'])
 def test_the_packages_key_is_ignored_without_package_steps(key: str, start: str) -> None:
     text = start + key + ',"x":-0,"nodes":[{"id":"a","type":"elsewhere"}]}'
     assert pins_in(loaded(text).canonical) == ()
@@ -121,12 +122,56 @@ def test_a_loaded_module_type_wins_unless_the_package_is_pinned() -> None:
     assert loaded(one_step("acme.shout") | {"packages": {"acme": "1.9.0"}}, registry=registry).packages
 
 
+def chain_of(level: int, types: str) -> dict[str, Any]:
+    data = {
+        "text_input": {"text": "x"},
+        "delay": {"duration": "1s"},
+        "http": {"url": "https://example.com"},
+        "other.look": {"connection": "shop", "sql": "select 1"},
+    }
+    nodes = [
+        {"id": f"s{at}", "type": each, "data": data.get(each, {})} for at, each in enumerate(types.split())
+    ]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(nodes)]
+    return {"language": level, "nodes": nodes, "edges": edges}
+
+
 @pytest.mark.parametrize("level", [1, 2])
-def test_a_pure_step_of_a_package_ends_its_segment_and_stays_pure(level: int) -> None:
-    text, shout = {"type": "text_input", "data": {"text": "x"}}, {"type": "acme.shout"}
-    nodes = [{"id": id, **step} for id, step in zip("abcd", (text, shout, shout, text), strict=True)]  # type: ignore[dict-item]
-    edges = [{"source": a, "target": b} for a, b in pairwise("abcd")]
-    plan = compile_plan(loaded({"language": level, "nodes": nodes, "edges": edges}))
+@pytest.mark.parametrize(
+    "segments",
+    [
+        "text_input acme.shout acme.shout text_input",
+        "acme.shout text_input | acme.send | acme.shout acme.shout",
+        "acme.shout | http",
+        "acme.shout | other.shout other.shout",
+        "own.pure | acme.shout | own.pure own.pure",
+        "delay text_input | acme.shout acme.shout",
+        "other.shout | other.look | other.shout",
+    ],
+)
+def test_pure_steps_of_one_package_share_a_segment(level: int, segments: str) -> None:
+    steps = acme().steps
+    look = msgspec.structs.replace(steps["acme.query"], effect="pure")
+    other = PackageDescription(
+        name="other", version="1", steps={"other.shout": steps["acme.shout"], "other.look": look}
+    )
+    registry = {**LEVEL1, "own.pure": placeholder_step_type("own.pure", "pure")}
+    workflow = chain_of(level, segments.replace("|", ""))
+    plan = compile_plan(load(workflow, registry=registry, packages=PackageCatalog([acme(), other])))
+    found = [" ".join(plan.steps[at].type for at in each.steps) for each in plan.segments]
+    assert " | ".join(found) == segments
+    assert [each.package for each in plan.segments] == [
+        acme().pin if "acme" in each else other.pin if "other" in each else "" for each in found
+    ]
+    stored = plan.definition.canonical
+    later = load(stored, registry=registry, packages=placeholder_packages_for(stored, plan.control()))
+    assert [each.steps for each in compile_plan(later).segments] == [each.steps for each in plan.segments]
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_in_a_definition_of_the_last_release_a_step_of_a_package_ends_its_segment(level: int) -> None:
+    workflow = json.dumps(chain_of(level, "text_input acme.shout acme.shout text_input"))
+    plan = compile_plan(loaded('{ "packages":{"acme":"1.10.0"},' + workflow[1:]))
     assert [(each.steps, each.effect, each.package) for each in plan.segments] == [
         ((0, 1), "pure", "acme==1.10.0"),
         ((2,), "pure", "acme==1.10.0"),

@@ -47,7 +47,7 @@ from node.feature_levels import (
     PACKAGES_LEVEL,
     SIGNED_WORKFLOWS_LEVEL,
 )
-from node.language.packages.pins import declared_pins_in, missing_package_message
+from node.language.packages.pins import declared_pins_in, merges_steps, missing_package_message
 from node.language.versions.fingerprint import definition_fingerprint
 from node.tenants import key_of, name_of, own_tenant
 from node.values.input_binding import bind_opaque_inputs
@@ -109,6 +109,8 @@ class WorkflowRegistry:
         if signers:
             self._commands.check_level(SIGNED_WORKFLOWS_LEVEL)
         compiled = await self._definition_cache.compiled(payload)
+        if merges_steps(compiled.payload):
+            compiled = await self._with_stored_segments(key_of(own_tenant(), workflow_id), compiled)
         if options.refuses_mistakes:
             check_no_mistakes(self._replica.state, own_tenant(), compiled)
             may_read = self._authorizer.may_read_workflow
@@ -170,6 +172,18 @@ class WorkflowRegistry:
         ]
         warnings += [f"{each.path}: {each.message}" for each in compiled.warnings]
         return replace(view, compatibility=found, warnings=tuple(warnings))
+
+    async def _with_stored_segments(self, row: str, compiled: CompiledDefinition) -> CompiledDefinition:
+        """Return the definition unmerged if an equivalent version is, because a version's segments never change."""
+        state = self._replica.state
+        meaning = await self._definition_cache.offload(
+            len(compiled.payload), lambda: definition_fingerprint(compiled.payload)
+        )
+        workflow = state.workflows.get(row)
+        for version in workflow.versions if workflow is not None else ():
+            if version.meaning == meaning and not merges_steps(state.definitions[version.plan].payload):
+                return await self._definition_cache.without_merging(compiled)
+        return compiled
 
     async def _registration_details(
         self, row: str, compiled: CompiledDefinition, options: RegistrationOptions, key: str

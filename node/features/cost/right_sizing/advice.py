@@ -46,7 +46,7 @@ class StepResourceRequest(Struct, array_like=True, frozen=True):
     writes: bool = False
     with_steps: tuple[str, ...] = ()  # Only the first few.
     measured_with: str = ""  # The last step of the group, unless it is this one.
-    is_of_package: bool = False
+    is_of_package: bool = False  # Only nodes of release 0.23.0 read this.
 
     @property
     def selector(self) -> StepAttemptSelector:
@@ -88,10 +88,6 @@ def advise_step_size(request: StepResourceRequest, usage: MeasuredStepUsage) -> 
         return StepSizeAdvice(
             "not_measured",
             [f"it runs in one task with {request.measured_with}, whose measurements include it"],
-        )
-    if request.is_of_package:
-        return StepSizeAdvice(
-            "not_measured", ["it runs in the host process of its package, so it cannot have `resources`"]
         )
     if attempts < ATTEMPTS_MIN:
         where = "" if current is None else " with `resources`"

@@ -74,7 +74,6 @@ def _prepare_sample_run(job: TemplateJob, template: Template, answers: Tree) -> 
     made = with_workflow_id(
         fill_template(template, validate_answers(parameters_of(template), answers)), template.name
     )
-    _drop_reservations_of_packaged_steps(job, made.workflow)
     return PreparedSampleRun(_json(made.workflow), name, _json(template.samples[name]))
 
 
@@ -82,23 +81,12 @@ def _instantiate(job: TemplateJob, template: Template, answers: Tree) -> BuiltWo
     parameters = parameters_of(template)
     given = validate_answers(parameters, answers)
     workflow, schedule = instantiate_template(job.catalogue, template, given, job.workflow_id)
-    _drop_reservations_of_packaged_steps(job, workflow)
     return BuiltWorkflow(
         **_requirement_fields(job, workflow, schedule),
         workflow=_json(workflow),
         unanswered=[each.name for each in missing_parameters(parameters, given)],
         told={"schedule": _json(schedule)},
     )
-
-
-def _drop_reservations_of_packaged_steps(job: TemplateJob, workflow: Tree) -> None:
-    """Remove `policy.resources` from Python steps that were installed as a package, which cannot reserve any."""
-    packaged = {name for each in job.packages for name in each.steps}.difference(job.loaded)
-    python_steps = packaged.intersection(workflow_requirements(workflow).python)
-    for step in steps_in(workflow):
-        is_packaged = any(use.type in python_steps for use in custom_type_uses({"nodes": [step]}))
-        if is_packaged and isinstance(policy := step.get("policy"), dict):
-            policy.pop("resources", None)
 
 
 def _merge_update(job: TemplateJob, template: Template, answers: Tree) -> BuiltWorkflow:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.language.definition import ALWAYS_PORT
-from node.language.policies.policy import PACKAGE_RESOURCES_MESSAGE, item_keys_in, wait_resources_message
+from node.language.policies.policy import item_keys_in, wait_resources_message
 from node.language.v2.planner.handlers import describe_scope
 from node.language.v2.planner.step_graph import ERROR_PORT, StepGraph
 from node.language.v2.ports import named_ports
@@ -48,8 +48,6 @@ def check_resources(graph: StepGraph) -> None:
         path, shape = f"{graph.path_of(step.id)}.policy.resources", shape_of(step)
         if graph.effect(step, graph.step_type(step)) == "wait":
             graph.problem(path, wait_resources_message(step.type))
-        elif graph.definition.package_of(step):
-            graph.problem(path, PACKAGE_RESOURCES_MESSAGE)
         elif is_analytics_step(step, 2):
             graph.problem(
                 path, "analytics steps only wait for the analytics service, which has its own limits"

@@ -9,7 +9,7 @@ import msgspec
 
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import BodyPlan, Edge, SegmentPlan, StepPolicy
-from node.language.policies.node_labels import segmentation_effect
+from node.language.packages.segments import SegmentRules
 from node.language.steps.base import StepType
 from node.language.v2.planner.guards import Guards
 from node.language.v2.planner.references import References
@@ -50,6 +50,7 @@ class LayoutBuilder:
         self._references = references
         self._number = number
         self._state = state
+        self._rules = SegmentRules(graph.definition)
 
     def build(self, order: list[str]) -> PlanLayout:
         steps = [self._graph.steps[step_id] for step_id in order]
@@ -75,9 +76,7 @@ class LayoutBuilder:
         breaks = {source for source, _, _, is_error in flows if is_error}
         # A response is committed, and so sent, before the next step runs.
         breaks |= {index for index, step in enumerate(steps) if is_respond_step(step, 2)}
-        cut_by = [
-            segmentation_effect(self._graph.definition, *each) for each in zip(steps, effects, strict=True)
-        ]
+        cut_by = [self._rules.effect_of(*each) for each in zip(steps, effects, strict=True)]
         groups, group_of = self._fuse(order, cut_by, policies, flows, orders, breaks)
         return self._assemble(order, types, effects, policies, flows, orders, groups, group_of)
 
@@ -102,6 +101,7 @@ class LayoutBuilder:
         group_of: dict[int, int] = {}
         for index, step_id in enumerate(order):
             joins: int | None = None
+            step = self._graph.steps[step_id]
             if len(before[index]) == 1 and effects[index] != "wait":
                 (source,) = before[index]
                 group = groups[group_of[source]]
@@ -117,6 +117,7 @@ class LayoutBuilder:
                     and policies[source] is None
                     and source not in breaks
                     and self._graph.scope_of[order[source]] == self._graph.scope_of[step_id]
+                    and self._rules.allows(group_of[source], step, effects[index], waits=waits)
                 ):
                     joins = group_of[source]
             if joins is None:
@@ -124,6 +125,7 @@ class LayoutBuilder:
                 groups.append([])
             groups[joins].append(index)
             group_of[index] = joins
+            self._rules.add(joins, step)
         return groups, group_of
 
     def _assemble(

@@ -17,7 +17,7 @@ from node.coordinator.interface.executions import Program
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import failures
 from node.errors import Conflict, ConsentRequired
-from node.feature_levels import LEVEL_0_24
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Task
 from node.worker.messages import AttemptLoss
@@ -87,6 +87,27 @@ async def test_a_registered_workflow_keeps_its_version_until_it_is_registered_ag
         assert await register(rig, querying()) == 2
         assert await pins_of(rig, None) == ("acme==2",)
         assert await register(rig, querying() | {"packages": {"acme": "1"}}) == 1
+
+
+async def test_pure_steps_are_merged_only_in_versions_that_are_new_after_the_upgrade(tmp_path: Path) -> None:
+    nodes = [{"id": id, "type": "acme.shout"} for id in "ab"]
+    workflow = {"language": 2, "nodes": nodes, "edges": [{"source": "a", "target": "b"}]}
+    async with cluster(tmp_path, level=LEVEL_0_23) as rig:
+        state = rig.engine.state
+
+        async def registered(workflow: dict[str, Any]) -> tuple[int, int, bytes]:
+            version, plan = await register(rig, workflow), state.workflows["w"].current.plan
+            return version, len(state.definitions[plan].plan.segments), plan
+
+        add(state, acme("1"))
+        before = await registered(workflow)
+        assert before[:2] == (1, 2)
+        state.level = LEVEL_0_24
+        assert await registered(workflow) == before
+        add(state, acme("2"))
+        after = await registered(workflow)
+        assert after[:2] == (2, 1)
+        assert await registered(json.loads(state.definitions[after[2]].payload)) == after
 
 
 async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path) -> None:

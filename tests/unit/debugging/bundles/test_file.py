@@ -221,6 +221,15 @@ def test_a_definition_keeps_its_packages_through_an_editor(checksum_fits):
     assert (found, pins_in(found)) == (payload, ("thaiyyal-mail==1.0.0",))
 
 
+def test_a_definition_keeps_its_merged_steps_if_it_is_reformatted_or_edited():
+    payload = b'{ "packages":\t{"shop":"1"},"nodes":[]}'
+    written, checksum = json_text.format_definition(payload), json_text.crc32(payload)
+    assert written.count(b"\n") > 1
+    for text, crc in ((json.dumps(json.loads(written), indent=4).encode(), checksum), (written, 0)):
+        memory = json_text.ParseMemoryBudget()
+        assert json_text.parse_definition("definition.json", text, crc, memory, has_packages=True) == payload
+
+
 async def test_a_manually_redacted_value_is_shown_and_the_file_is_flagged_as_edited():
     data = pack_bundle(bundle_of((await order()).witness))
     data = changed(

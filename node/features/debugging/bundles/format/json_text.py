@@ -15,7 +15,7 @@ from node.features.debugging.bundles.format import file_limits as limits
 from node.features.debugging.bundles.format.errors import BundleInvalid
 from node.language.loading.loader import body_bytes_max
 from node.language.loading.source import SourceInvalid, decode_text, encoding_of
-from node.language.packages.pins import PINS_PREFIX
+from node.language.packages.pins import PINS_PREFIX, merges_steps, with_merging
 
 _INDENTED_BYTES_MAX: Final = 64 * 1024  # larger files have one line per move or entry
 _PIECE_BYTES: Final = 1024 * 1024
@@ -24,6 +24,8 @@ _WIDE: Final = 4  # one wide character makes Python use this many bytes for each
 _NON_STRUCTURAL_BYTES: Final = bytes(set(range(256)) - set(b"[{,:"))
 _PINNED: Final = PINS_PREFIX.encode()
 _PINNED_COMPACT: Final = _PINNED.replace(b" ", b"")
+_INDENTED_PINS: Final = b'{\n "packages": '
+_INDENTED_MERGING: Final = b'{\n "packages":\t'  # The mark remains if the file is edited.
 
 _pack: Final = msgspec.msgpack.Encoder().encode
 _parse: Final = msgspec.json.Decoder().decode
@@ -116,7 +118,7 @@ def format_definition(payload: bytes) -> bytes:
         with contextlib.suppress(msgspec.DecodeError, ValueError):
             text = msgspec.json.format(payload, indent=1) + b"\n"
             if payload in _compact_variants(text):
-                return text
+                return text.replace(_INDENTED_PINS, _INDENTED_MERGING, 1) if merges_steps(payload) else text
     return payload
 
 
@@ -141,17 +143,19 @@ def parse_definition(
         if crc32(payload) == checksum:
             return payload
     parse_document(name, compact, memory)
-    return _pinned(compact) if has_packages else compact
+    return _pinned(compact, merges=content.startswith(_INDENTED_MERGING)) if has_packages else compact
 
 
 def _compact_variants(text: bytes) -> Iterator[bytes]:
     """Yield the compact forms in which a node may have stored the definition."""
     compact = msgspec.json.format(text, indent=-1)
-    yield from (compact, _pinned(compact))
+    yield from (compact, _pinned(compact), _pinned(compact, merges=True))
     with contextlib.suppress(ValueError):
         compact = json.dumps(json.loads(compact), ensure_ascii=False, separators=(",", ":")).encode()
-        yield from (compact, _pinned(compact))
+        yield from (compact, _pinned(compact), _pinned(compact, merges=True))
 
 
-def _pinned(compact: bytes) -> bytes:
-    return _PINNED + compact[len(_PINNED_COMPACT) :] if compact.startswith(_PINNED_COMPACT) else compact
+def _pinned(compact: bytes, *, merges: bool = False) -> bytes:
+    if not compact.startswith(_PINNED_COMPACT):
+        return compact
+    return with_merging(_PINNED + compact[len(_PINNED_COMPACT) :], merges=merges)
