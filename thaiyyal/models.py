@@ -48,6 +48,14 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
+class Heartbeat:
+    """The latest `ctx.heartbeat` of a running attempt."""
+
+    at: str
+    details: Any = None
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """State of one step."""
 
@@ -65,6 +73,7 @@ class Step:
     in_doubt: bool = False  # it is a write that may have taken effect, although it has no result
     phase: str | None = None  # "compensation" or "finally"; None in the normal flow
     compensates: str | None = None  # the step whose compensation it belongs to
+    heartbeat: Heartbeat | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -209,6 +209,12 @@ def value_text(value: Any, *, width: int = 100) -> str:
     return text if len(text) <= width else f"{text[: width - 1]}…"
 
 
+def heartbeat_text(at: str, details: Any, *, width: int = 100) -> str:
+    """Format a running step's latest heartbeat on one line. `at` is its time, as the API returns it."""
+    text = f"heartbeat at {at[11:19]} UTC"
+    return text if details is None else f"{text}: {value_text(details, width=width)}"
+
+
 def _file_preview(value: Any) -> dict[str, str]:
     """Return the JSON form of a file, shortened to its first bytes and its size."""
     shown = in_json(File(value[:24], value.type, value.name))
@@ -539,6 +545,8 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
     result = "" if step.path else value_text(execution.node_results.get(step.id, ""), width=60)
     if step.id not in execution.node_results or step.path:
         result = step.error.message if step.error else step.waits_for or ""
+    if step.heartbeat is not None:
+        result = heartbeat_text(step.heartbeat.at, step.heartbeat.details, width=60)
     if is_at_breakpoint(step.waits_for):
         result = f"held at {step.waits_for}"
     if step.in_doubt:

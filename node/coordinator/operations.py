@@ -21,6 +21,7 @@ from node.json_fields import (
     JsonName,
     NullIfEmpty,
     OmitIfEmpty,
+    OmitIfNone,
     Schema,
     Timestamp,
     schema_name,
@@ -231,6 +232,14 @@ class ForkPreview(Struct, frozen=True, array_like=True):
     lines: Annotated[list[str], Doc("The same information as human-readable text.")]
 
 
+@schema_name("Heartbeat")
+class HeartbeatView(Struct, frozen=True, array_like=True):
+    """The latest `ctx.heartbeat` of a running attempt."""
+
+    at: Annotated[Timestamp, Doc("The time at which the leader received it.")]
+    details: Annotated[BigValue, Doc("The value that the step passed, or null.")]
+
+
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     """The reason why one step is not progressing. `code` is stable, `to_change` is the remedy, times are
     cluster time.
@@ -244,6 +253,9 @@ class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     until: Annotated[Timestamp | None, After("since")] = None
     to_change: str = ""
     detail: dict[str, Any] = {}
+    heartbeat: Annotated[
+        OmitIfNone[HeartbeatView], Doc("Absent unless the running attempt has sent one.")
+    ] = None
 
 
 @schema_name("Write")

@@ -30,7 +30,15 @@ from node.errors import ThaiyyalError
 from node.feature_levels import UNANNOUNCED_LEVEL
 from node.language.messages import StepError
 from node.worker.capabilities import WorkerCapabilities
-from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
+from node.worker.messages import (
+    AttemptLoss,
+    LostCode,
+    TaskFrame,
+    TaskHeartbeat,
+    TaskKey,
+    TaskOutcome,
+    heartbeat_bytes_max,
+)
 from node.worker.task_errors import error_result
 from node.worker.task_protocol import (
     FRAME_BYTES_MAX,
@@ -180,6 +188,8 @@ class WorkerAgent:
         self._welcomed = False  # in this epoch
         self._reported = False  # The report of this epoch has been sent.
         self._unacked: dict[int, list[TaskOutcome]] = {}
+        # Each attempt's last heartbeat with details, until its outcome is acknowledged. A new leader needs it.
+        self._last_heartbeats: dict[TaskKey, TaskHeartbeat] = {}
         self._sent_at: dict[int, float] = {}  # for the batches sent in this epoch
         # Maps each task that was returned unstarted to its unacknowledged batch.
         self._returned: dict[TaskKey, int] = {}
@@ -280,6 +290,9 @@ class WorkerAgent:
 
     def heartbeats(self, heartbeats: list[TaskHeartbeat]) -> None:
         """Forward the heartbeats of running attempts to the leader. Called by the pool."""
+        for each in heartbeats:
+            if each.details is not None and len(each.details) <= heartbeat_bytes_max:
+                self._last_heartbeats[each.execution_id, each.segment, each.path, each.attempt] = each
         if self._reported and self.leader_id is not None:
             self._port.send(self.leader_id, TaskHeartbeats(self.term, heartbeats))
 
@@ -385,6 +398,8 @@ class WorkerAgent:
         )
         self._reported = self._port.send(self.leader_id, report)
         if self._reported:
+            for heartbeat in self._last_heartbeats.values():
+                self._port.send(self.leader_id, TaskHeartbeats(self.term, [heartbeat]))
             for number in self._unacked:
                 self._send_outcomes(number)
         self._send_heartbeat()
@@ -461,9 +476,10 @@ class WorkerAgent:
             self._sent_at.pop(number, None)
             if self._sent_batches:
                 self._sent_batches.discard(number)
-            if batch is not None and self._returned:
+            if batch is not None and (self._returned or self._last_heartbeats):
                 for outcome in batch:
                     key = key_of_outcome(outcome)
+                    self._last_heartbeats.pop(key, None)
                     if self._returned.get(key) == number:
                         del self._returned[key]
         if not self._unacked:

@@ -109,6 +109,10 @@ class TaskOutcome(Struct, frozen=True, array_like=True):
     is_io: bool = False  # It ran concurrently with other tasks, and never waited for a free runner.
 
 
+heartbeat_bytes_max: Final = 64 * 1024
+"""Larger heartbeat details are dropped, because details become part of the replicated state."""
+
+
 class TaskHeartbeat(Struct, frozen=True, array_like=True):
     """A heartbeat of a running attempt. `details` is an encoded value."""
 
@@ -515,4 +519,5 @@ __all__ = [
     "ToRunner",
     "ToStop",
     "ToTasks",
+    "heartbeat_bytes_max",
 ]

@@ -430,7 +430,7 @@ class RunnerRuntime:
             outcome = protect_failed_result(attempt, _stopped_result(attempt, stop))
         error = outcome.error
         if error is not None:
-            attempt.report_merged_heartbeat()
+            self._outbox.flush_heartbeats()
             error = _sanitize_error(error)
         is_measured = wall_us > MEMORY_MEASURED_FROM_US and (
             self._io is None or cpu_us > MEMORY_MEASURED_FROM_US

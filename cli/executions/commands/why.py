@@ -18,7 +18,7 @@ from cli.common.read_options import why_option
 from cli.debugging.paused_steps import BREAKPOINT, breakpoint_pause_text
 from cli.executions.write_advice import write_lines
 from cli.ui.hints import with_node
-from cli.ui.output import one_line, out_console, print_json, status_text, strip_control_chars
+from cli.ui.output import heartbeat_text, one_line, out_console, print_json, status_text, strip_control_chars
 from thaiyyal.models import parse_writes
 
 SECTION = "Everyday commands"
@@ -45,6 +45,8 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
             continue
         step = reason["step"] + "".join(f"[{index}]" for index in reason["path"])
         click.echo(f"{step}: {strip_control_chars(reason['text'])} ({reason['code']})")
+        if heartbeat := reason.get("heartbeat"):
+            click.echo(f"  {one_line(heartbeat_text(heartbeat['at'], heartbeat['details']))}")
         if reason["to_change"] and (reason["code"] != "in_doubt" or reason["to_change"] != why["to_change"]):
             click.echo(f"  to change it: {with_node(reason['to_change'])}")
         if (dead_letter_id := reason["detail"].get("dead_letter")) and reason["detail"].get(

@@ -11,6 +11,7 @@ import time
 from functools import lru_cache
 from typing import Annotated, Any, Final
 
+from msgspec import Raw
 from msgspec import json as msgspec_json
 from msgspec.structs import asdict
 
@@ -239,6 +240,9 @@ def step_object(step: StepView) -> dict[str, Any]:
         data["phase"] = step.phase
     if step.compensates:
         data["compensates"] = step.compensates
+    if step.heartbeat is not None:
+        details = Raw(value_json(step.heartbeat.details))
+        data["heartbeat"] = {"at": time_text(step.heartbeat.at), "details": details}
     return data
 
 

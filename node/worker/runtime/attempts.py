@@ -38,6 +38,7 @@ from node.worker.messages import (
     Task,
     ToStop,
     access_hints_max,
+    heartbeat_bytes_max,
 )
 from node.worker.python_steps.user_steps import CurrentAttempt, current_attempt
 from node.worker.runtime.broker_client import BrokerClient, SecretWaitInterrupted
@@ -63,6 +64,8 @@ class RunnerOutbox:
     def __init__(self, outbox: socket.socket) -> None:
         self._socket = outbox
         self._lock = threading.Lock()
+        self._merged: dict[int, FromHeartbeat] = {}  # by ticket
+        self._merged_lock = threading.Lock()
         self.broker_client: Final = BrokerClient(self.send)
 
     def send(self, message: FromRunner) -> None:
@@ -73,6 +76,22 @@ class RunnerOutbox:
                 self._socket.sendall(frame)
         except OSError:
             os._exit(1)
+
+    def send_heartbeat(self, heartbeat: FromHeartbeat, *, is_early: bool) -> None:
+        """Send a heartbeat. An early one waits for `HEARTBEAT_INTERVAL_S` at most, and a later one replaces it."""
+        with self._merged_lock:
+            if not is_early and heartbeat.ticket not in self._merged:
+                self.send(heartbeat)
+                return
+            if not self._merged:
+                threading.Timer(HEARTBEAT_INTERVAL_S, self.flush_heartbeats).start()
+            self._merged[heartbeat.ticket] = heartbeat
+
+    def flush_heartbeats(self) -> None:
+        """Send the heartbeats that wait. Call this before reporting a failure, because the retry needs them."""
+        with self._merged_lock:
+            while self._merged:
+                self.send(self._merged.popitem()[1])
 
 
 class RunningAttempt:
@@ -94,7 +113,7 @@ class RunningAttempt:
     is_deferred = False  # A step did not get a secret or a connection in time, and may start again.
     _seen: tuple[FromAccessHint, ...] = ()
     _heartbeat_at = 0.0
-    _heartbeat_merged: bytes | None = None
+    _has_dropped_heartbeat = False
     _waits = 0  # number of current waits for secrets
     _waits_since = _waited_s = 0.0
 
@@ -226,22 +245,14 @@ class RunningAttempt:
 
     def report_heartbeat(self, details: bytes) -> None:
         details = self.access.protect_value(details)
-        now = clocks.awake()
-        if now - self._heartbeat_at < HEARTBEAT_INTERVAL_S:
-            self._heartbeat_merged = details
-            return
-        self._heartbeat_at = now
-        self._heartbeat_merged = None
-        self._outbox.send(FromHeartbeat(self.ticket, details))
-
-    def report_merged_heartbeat(self) -> None:
-        """Send the heartbeat that throttling delayed.
-
-        Call this before reporting a failure, so that the next attempt gets the latest details.
-        """
-        if self._heartbeat_merged is not None:
-            self._outbox.send(FromHeartbeat(self.ticket, self._heartbeat_merged))
-            self._heartbeat_merged = None
+        if len(details) > heartbeat_bytes_max and not self._has_dropped_heartbeat:
+            self._has_dropped_heartbeat = True
+            text = f"heartbeat details over {heartbeat_bytes_max} bytes are not saved; pass only a position"
+            self.report_log("log", text, {"level": "warning"})
+        is_early = clocks.awake() - self._heartbeat_at < HEARTBEAT_INTERVAL_S
+        if not is_early:
+            self._heartbeat_at = clocks.awake()
+        self._outbox.send_heartbeat(FromHeartbeat(self.ticket, details), is_early=is_early)
 
     def report_metered(self, name: str, amount: float) -> None:
         """Add to a meter, which is sent with the result. Raises the SDK's `StepFailed`."""

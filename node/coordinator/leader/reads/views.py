@@ -10,11 +10,19 @@ from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
 from node.coordinator.leader.reads.cleanup_views import cleanup_view, handler_steps
+from node.coordinator.operations import HeartbeatView
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
-from node.coordinator.state.executions.execution import PHASE_MASK, AttemptKey, Execution, SegmentPhase, Stage
+from node.coordinator.state.executions.execution import (
+    PHASE_MASK,
+    Attempt,
+    AttemptKey,
+    Execution,
+    SegmentPhase,
+    Stage,
+)
 from node.coordinator.state.executions.journal import (
     MIGRATED,
     EntryKind,
@@ -31,6 +39,7 @@ from node.language.messages import ControlPlan, StepError, Usage
 from node.tenants import name_of
 
 IsRunning = Callable[[AttemptKey], bool]
+LatestHeartbeat = Callable[[AttemptKey, Attempt], HeartbeatView | None]
 
 
 def nobody_runs(key: AttemptKey) -> bool:
@@ -69,10 +78,12 @@ def view_of(
     *,
     steps: bool = False,
     meters: Iterable[PathMeter] = (),
+    heartbeats: LatestHeartbeat | None = None,
 ) -> ExecutionView:
     """Return the full view of the execution. `final_output` is set once it has completed.
 
-    A caller that shows the usage must pass the `meters` of its schema.
+    A caller that shows the usage must pass the `meters` of its schema. Steps show their heartbeats only if
+    `heartbeats` is given.
     """
     names = plan.step_ids
     outputs = x.outputs
@@ -108,7 +119,7 @@ def view_of(
         steps_total=total,
         steps_done=done,
         calls_total=None if plan.code_step is None else total - 1,
-        steps=step_views(x, plan, is_running) if steps else None,
+        steps=step_views(x, plan, is_running, heartbeats) if steps else None,
         usage=usage,
         parent=x.parent.id if x.parent is not None else None,
         origin=x.origin,
@@ -179,7 +190,17 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
 class _StepDraft:
     """The mutable state of one step at one loop path, while its view is being built."""
 
-    __slots__ = ("attempt", "error", "finished_at", "in_doubt", "started_at", "status", "usages", "waits_for")
+    __slots__ = (
+        "attempt",
+        "error",
+        "finished_at",
+        "heartbeat",
+        "in_doubt",
+        "started_at",
+        "status",
+        "usages",
+        "waits_for",
+    )
 
     def __init__(self) -> None:
         self.status: StepStatus = "pending"
@@ -190,6 +211,7 @@ class _StepDraft:
         self.error: StepError | None = None
         self.waits_for: str | None = None
         self.usages: list[Usage] = []
+        self.heartbeat: HeartbeatView | None = None
 
 
 def _attempt_usages(x: Execution) -> Iterator[Usage]:
@@ -203,7 +225,9 @@ def _attempt_usages(x: Execution) -> Iterator[Usage]:
                 yield decode_usage(attempt.used)
 
 
-def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[StepView]:
+def step_views(
+    x: Execution, plan: ControlPlan, is_running: IsRunning, heartbeats: LatestHeartbeat | None = None
+) -> list[StepView]:
     """Return views of all top-level steps and of the loop steps reached so far, in plan order and then by path.
 
     The steps of a loop with a summarized history have the path of the loop itself. The calls of a function are in the
@@ -215,7 +239,7 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             for step in segment.steps:
                 found[(step, ())] = _StepDraft()
     _read_journal(x, plan, found)
-    _read_attempts(x, plan, is_running, found)
+    _read_attempts(x, plan, is_running, heartbeats, found)
     handlers = {} if x.saga is None else handler_steps(plan)
     if plan.races:
         _mark_race_losers(x, plan, found)
@@ -248,6 +272,7 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
             in_doubt=state.in_doubt,
             phase="" if step not in handlers else "compensation" if handlers[step] else "finally",
             compensates=handlers.get(step, ""),
+            heartbeat=state.heartbeat,
         )
         for (step, path), state in ((key, found[key]) for key in order)
         if not path
@@ -353,6 +378,7 @@ def _read_attempts(
     x: Execution,
     plan: ControlPlan,
     is_running: IsRunning,
+    heartbeats: LatestHeartbeat | None,
     found: dict[tuple[int, tuple[int, ...]], _StepDraft],
 ) -> None:
     for scope in scopes_of(x):
@@ -370,8 +396,11 @@ def _read_attempts(
             if (usage := measured_usage(attempt.used)) is not None:
                 found.setdefault((steps[-1], scope.path), _StepDraft()).usages.append(usage)
             if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
-                running = is_running((x.id, attempt.segment, scope.path, attempt.number))
-                state.status = "running" if running else "queued"
+                key = (x.id, attempt.segment, scope.path, attempt.number)
+                state.status = "running" if is_running(key) else "queued"
+                if heartbeats is not None and (heartbeat := heartbeats(key, attempt)) is not None:
+                    last = found.setdefault((steps[-1], scope.path), _StepDraft())  # It stands for the task.
+                    last.status, last.attempt, last.heartbeat = state.status, state.attempt, heartbeat
                 continue
             state.status = "waiting"
             state.waits_for = {

@@ -34,10 +34,11 @@ from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.leader.task_metrics import TaskMetrics
 from node.coordinator.leader.workers.failure_result import failure_result
-from node.coordinator.leader.workers.heartbeats import WAIT_REPORT_TTL_S, HeartbeatMonitor
+from node.coordinator.leader.workers.heartbeats import SAVE_CHECK_S, WAIT_REPORT_TTL_S, HeartbeatMonitor
 from node.coordinator.leader.workers.task_builder import TaskDecorator, task_for, workflow_for_steps
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.handover import active_attempt
 from node.coordinator.run.retries.in_doubt_writes import repeat_expiry
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
@@ -46,6 +47,7 @@ from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import decided_status, size_of, waits_for_writes
 from node.coordinator.state.flow_control.slots import key_value
 from node.errors import ThaiyyalError
+from node.feature_levels import LEVEL_0_24
 from node.language.policies.resources import PREEMPTIBLE
 from node.worker.messages import Effect, TaskFrame, TaskHeartbeat
 
@@ -108,6 +110,7 @@ class Dispatcher:
         self._start_deadlines: set[AttemptKey] = set()  # Attempts with a `schedule_to_start_s`.
         self._heartbeat_check: asyncio.TimerHandle | None = None
         self._heartbeat_check_at = math.inf
+        self._will_save_heartbeats = False
         self.sandbox_rules: Final = StepRuleCache()
         self._changes: tuple[int, int] | None = (
             None  # The change counters of rules and quotas when they were last loaded.
@@ -124,6 +127,7 @@ class Dispatcher:
         """Reset the dispatcher after a leadership change."""
         self.aside.clear()
         self.heartbeats.clear()
+        self._will_save_heartbeats = False
         self._start_deadlines.clear()
         self._to_requeue = []
         self._has_preemptible = any(worker.is_preemptible for worker in self._scheduler.workers.values())
@@ -509,13 +513,13 @@ class Dispatcher:
 
     def on_heartbeats(self, heartbeats: Iterable[TaskHeartbeat]) -> None:
         """Record task heartbeats from a worker."""
-        now = self._loop.time()
+        now, cluster_time = self._loop.time(), self._cluster_clock.now()
         for beat in heartbeats:
             key = (beat.execution_id, beat.segment, beat.path, beat.attempt)
             worker = self._scheduler.assignments.worker_of(key)
             if worker is None:
                 continue
-            self.heartbeats.record(key, beat.details, now)
+            self.heartbeats.record(key, beat.details, now, cluster_time)
             if beat.waits_for:
                 if key not in worker.waiting:
                     self.schedule()  # A waiting attempt frees capacity for another one.
@@ -523,6 +527,22 @@ class Dispatcher:
                 self.heartbeats.extend_for_wait(key, now)
             elif beat.waits_for is not None:
                 worker.waiting.pop(key, None)
+        self._save_heartbeats_later()
+
+    def _save_heartbeats_later(self) -> None:
+        if self.heartbeats.unsaved and not self._will_save_heartbeats:
+            self._will_save_heartbeats = True
+            self._leadership.later(SAVE_CHECK_S, self._save_heartbeats)
+
+    def _save_heartbeats(self) -> None:
+        """Propose the heartbeats that are due. Below feature level 21, they wait for the level to rise."""
+        self._will_save_heartbeats, state = False, self._replica.state
+        if state.level >= LEVEL_0_24:
+            for key, beat in self.heartbeats.take_unsaved(self._loop.time()):
+                found = active_attempt(state, key)
+                if found is not None and state.tenant_homes.serves(found[0].tenant):
+                    self._submit(c.SaveHeartbeat(*key, beat.details, beat.at), size=len(beat.details))
+        self._save_heartbeats_later()
 
     def waits_for(self, key: AttemptKey) -> str:
         """Return what the attempt waits for, if its worker reported that recently, or ""."""

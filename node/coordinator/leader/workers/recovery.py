@@ -157,13 +157,18 @@ class AttemptRecovery:
     def _recover_attempt(
         self, ready: ReadyAttempt, running: set[AttemptKey], receipt: CommitReceipt | None = None
     ) -> None:
-        """Recover an attempt that no worker has. An active write may have run and is in doubt. Others are requeued."""
+        """Recover an attempt that no worker has.
+
+        An active write may have run and is in doubt. An attempt with a saved heartbeat has run, and is recorded as
+        lost. Others are requeued.
+        """
         key = key_of(ready)
         if key in running or ready.execution.status:
             return
         writes = ready.program.writes[ready.attempt.segment]
-        if ready.attempt.stage == Stage.ACTIVE and (writes or not is_current(ready)):
-            reason = "the leader changed while the step may have been running"
+        has_run = ready.attempt.heartbeat_at is not None
+        if ready.attempt.stage == Stage.ACTIVE and (writes or has_run or not is_current(ready)):
+            reason = f"the leader changed while the step {'was' if has_run else 'may have been'} running"
             self._proposer.submit(c.Lost(*key, "coordinator_changed", reason, False), receipt=receipt)
             return
         self._dispatcher.push(ready)

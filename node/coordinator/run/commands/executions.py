@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from node.coordinator.run.accounting import record_usage
 from node.coordinator.run.approvals.approval_quorum import (
@@ -39,7 +39,7 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, times_migrated
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language.messages import SegmentResult, StepError, UsageAmount
 
 
@@ -70,10 +70,12 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
         result = self.result
         is_done = result.error is None and result.wait is None and result.spawn is None
         is_usual = is_done and not self.path and self.heartbeat is None
-        found = t.find(self.id, self.segment, self.path, self.attempt, LATER if is_usual else self)
+        found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
         if found is None:
             return None
         x, program, scope, attempt = found
+        if not is_usual:
+            _record_outcome(t, x, attempt, self)
         if attempt.stage != STAGE_ACTIVE:
             t.fx.dropped += 1
             return None
@@ -108,14 +110,42 @@ class Lost(_AttemptCommand, frozen=True, tag=3):
     held_us: UsageAmount = 0  # time since dispatch; from feature level 14 on
 
     def apply(self, t: Transition) -> CommandResponse:
-        found = self.active(t)
-        if found is not None:
+        found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
+        if found is None:
+            return None
+        _record_outcome(t, found[0], found[3], self)
+        if found[3].stage == STAGE_ACTIVE:
             error = StepError(self.code, self.reason, None)
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
             found[3].node = self.node
             record_usage(t, *found, None, self.held_us, is_lost=True)
             lose_attempt(t, *found, error, at_fault=self.at_fault)
+        return None
+
+
+def _record_outcome(t: Transition, x: Execution, attempt: Attempt, outcome: Completed | Lost) -> None:
+    """Add an outcome to the execution's recording, with the details that `SaveHeartbeat` has left out of it."""
+    if x.recording:
+        if outcome.heartbeat is None and attempt.heartbeat_at is not None:
+            outcome = replace(outcome, heartbeat=attempt.heartbeat)
+        t.recorder.record_cause(x, outcome)
+
+
+class SaveHeartbeat(_AttemptCommand, frozen=True, tag=690):
+    """Store the latest heartbeat of a running attempt, so that it survives the loss of the leader.
+
+    It is not recorded, so that the recording of a step does not grow with its duration.
+    """
+
+    feature_level = LEVEL_0_24
+    details: bytes
+    at: float
+
+    def apply(self, t: Transition) -> CommandResponse:
+        found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
+        if found is not None and found[3].stage == STAGE_ACTIVE:
+            found[3].heartbeat, found[3].heartbeat_at = self.details, self.at
         return None
 
 

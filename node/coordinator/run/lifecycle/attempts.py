@@ -41,6 +41,7 @@ from node.language.messages import SegmentResult
 def leave_active(t: Transition, x: Execution, program: Program, attempt: Attempt) -> None:
     """Stop counting an attempt as active, because neither the leader nor a worker has it any more."""
     x.active -= 1
+    attempt.heartbeat_at = None
     if program.writes[attempt.segment]:
         decrement_count(t.state.granted, program.queues[attempt.segment])
 

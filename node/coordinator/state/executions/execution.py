@@ -244,6 +244,7 @@ class Attempt(Struct, array_like=True):
         False  # it or its loop is in a cancelled part; this and the next need feature level 20
     )
     signal: str = ""  # the name of the signal in `resume`, which is returned if the step is cancelled
+    heartbeat_at: float | None = None  # set while `heartbeat` is from the running attempt; from level 21 on
 
     def take_used(self) -> bytes | None:
         """Return and clear `used`, for the journal entry that ends the attempt."""

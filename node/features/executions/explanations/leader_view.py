@@ -21,5 +21,7 @@ class LeaderView:
         """The attempts that an unapplied command refers to."""
         self.waits_for = leader.dispatcher.waits_for
         """Returns the worker's description of what an attempt waits for, such as a secret store."""
+        self.latest_heartbeat = leader.dispatcher.heartbeats.latest
+        """Returns the latest heartbeat of a running attempt."""
         self.longer_than = leader.eta.longer_than
         """Returns the share of past attempts that ended sooner, and their durations."""

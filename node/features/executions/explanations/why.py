@@ -194,6 +194,9 @@ def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> 
             )
             if (count := count + 1) <= REASONS_MAX and reason.code in ("running", "signal", "child"):
                 reason = _note_if_slow(reason, view.longer_than(x, scope, attempt))
+            key = (x.id, attempt.segment, scope.path, attempt.number)
+            if (heartbeat := view.latest_heartbeat(key, attempt)) is not None:
+                reason = replace(reason, heartbeat=heartbeat)
             yield reason
     for scope in scopes_of(x):
         if not x.ending and scope.failed is None:

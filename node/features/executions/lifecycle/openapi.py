@@ -205,8 +205,12 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
             "phase": {"enum": ["compensation", "finally"], "description": "Absent in the normal flow."},
             "compensates": {**TEXT, "description": "The step whose compensation this step belongs to."},
+            "heartbeat": {
+                **ref("Heartbeat"),
+                "description": "Absent unless the running attempt has sent one.",
+            },
         },
-        optional=("phase", "compensates"),
+        optional=("phase", "compensates", "heartbeat"),
     ),
     "ExecutionError": object_of(
         {
