@@ -149,6 +149,7 @@ class Coordinator:
             waiters=self.waiters,
             history_transfer=self.history_transfer,
             expected_end=self.expected_end,
+            heartbeats=leader.dispatcher.heartbeats.latest,
         )
         self.signal_steps = SignalSteps(self.replica)
         self.signal_cipher = SignalCipher(self.replica)

@@ -24,6 +24,7 @@ from node.coordinator.leader.reads.history_transfer import HistoryTransfer
 from node.coordinator.leader.reads.result_waiters import ResultWaiters
 from node.coordinator.leader.reads.views import (
     IsRunning,
+    LatestHeartbeat,
     nobody_runs,
     status_of,
     summary_from_history,
@@ -73,6 +74,7 @@ class ExecutionReader:
         waiters: ResultWaiters,
         history_transfer: HistoryTransfer,
         expected_end: Callable[[Execution], tuple[float, float] | None],
+        heartbeats: LatestHeartbeat,
     ) -> None:
         self._replica = replica
         self.meters = replica.schema.extensions[PathMeter]
@@ -86,6 +88,7 @@ class ExecutionReader:
         self._waiters = waiters
         self._history_transfer = history_transfer
         self._expected_end = expected_end
+        self._heartbeats = heartbeats
         self._loop = asyncio.get_running_loop()
 
     def is_running(self, key: AttemptKey) -> bool:
@@ -107,7 +110,9 @@ class ExecutionReader:
             if ended is None:  # A snapshot has removed the execution and its definition.
                 raise OutcomeUnknown(f"this node has just loaded a snapshot; request execution {x.id} again")
             plan = ended.definition.plan
-        return view_of(x, plan, nobody_runs if x.status else self.is_running, steps=steps, meters=self.meters)
+        if x.status:
+            return view_of(x, plan, nobody_runs, steps=steps, meters=self.meters)
+        return view_of(x, plan, self.is_running, steps=steps, meters=self.meters, heartbeats=self._heartbeats)
 
     def live(self, execution_id: str) -> Execution | None:
         """Return the execution, or None if it is not live. Raises NotFound if it belongs to another tenant."""
