@@ -505,7 +505,7 @@ class WorkerPool:
     def _enqueue(self, dispatch: Dispatch, *, in_front: bool = False) -> None:
         """Route an unassigned task: finish it, let it wait for what it needs, or add it to a backlog."""
         if dispatch.stop is not None:
-            self._finish(dispatch, dispatch.failed(dispatch.stop_error(dispatch.stop)))
+            self._finish(dispatch, dispatch.stopped_before_start(dispatch.stop))
             return
         if dispatch.returns_to_leader:
             self._finish(dispatch, dispatch.lost("not_taken", NODE_LEAVING_REASON, started=False))
@@ -633,7 +633,7 @@ class WorkerPool:
         ):
             assert dispatch.queue is not None
             dispatch.queue.remove(dispatch)
-        self._finish(dispatch, dispatch.failed(dispatch.stop_error(stop)))
+        self._finish(dispatch, dispatch.stopped_before_start(stop))
 
     # ---- runner events (SupervisorEvents)
 

@@ -423,9 +423,7 @@ class RunnerRuntime:
         if not isinstance(outcome, SegmentResult):
             outcome = protect_failed_result(attempt, failed_result(attempt, outcome))
         elif (stop := attempt.stop or attempt.interrupted) is not None and (
-            stop.code == "timeout"
-            or attempt.has_seen_stop
-            or (attempt.interrupted is not None and outcome.error is not None)
+            stop.code == "timeout" or (attempt.interrupted if outcome.error else attempt.has_seen_stop)
         ):  # A stopped step may have returned early with an incomplete result.
             outcome = protect_failed_result(attempt, _stopped_result(attempt, stop))
         error = outcome.error
@@ -486,8 +484,8 @@ def _is_write_cancelled() -> bool:
     """Implement `Services.is_write_cancelled`. If the write may start, record that it does."""
     attempt = current_attempt.get()
     assert isinstance(attempt, RunningAttempt)
-    attempt.has_seen_stop = attempt.stop is not None
-    if attempt.is_write_cancelled or attempt.has_seen_stop:
+    attempt.interrupted = attempt.interrupted or attempt.stop
+    if attempt.is_write_cancelled or attempt.stop is not None:
         return True
     attempt.has_started_write = True
     return False

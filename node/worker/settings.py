@@ -109,7 +109,8 @@ class WorkerSettings:
     task_wall_s_max: float = 300.0
     """Time limit for a task without its own timeout. Matches the execution time limit of language version 1."""
     loop_stall_s_max: float = 10.0
-    """Time beyond its limit after which a task in a blocked runner no longer keeps that runner from being killed."""
+    """Maximum time that an async step may block its runner's event loop, which stalls all I/O there. The step then
+    fails."""
     stop_grace_s: float = 0.1
     """Time that an abandoned write, or a synchronous step that is not deployed, gets to stop before it is killed."""
     steal_after_s: float = 0.02

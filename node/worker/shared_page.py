@@ -21,6 +21,7 @@ LOOP_TICKET: Final = 3  # I/O task that is running on the event loop now, 0: non
 LOOP_TURN_NS: Final = 4  # when that task was last resumed
 LOOP_DEADLINE_NS: Final = 5  # when that task times out
 CPU_WRITING: Final = 6  # ticket of the newest CPU task whose write has started
+LOOP_POLLED_NS: Final = 7  # when the event loop last ran its timers, 0: it has no tasks
 
 
 class SharedPage:

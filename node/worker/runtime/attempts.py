@@ -109,7 +109,7 @@ class RunningAttempt:
     deadline_ns = cpu_ns = resumed_cpu_ns = 0  # of an I/O task
     calls = 0  # number of outgoing requests
     stop: ToStop | None = None  # set when the node requests a stop
-    interrupted: ToStop | None = None  # set if that stop interrupted a blocking call
+    interrupted: ToStop | None = None  # set if that stop interrupted a blocking call, or prevented a write
     is_deferred = False  # A step did not get a secret or a connection in time, and may start again.
     _seen: tuple[FromAccessHint, ...] = ()
     _heartbeat_at = 0.0
@@ -148,8 +148,9 @@ class RunningAttempt:
     @property
     def cancelled(self) -> bool:
         """Implement `ctx.cancelled`."""
-        self.has_seen_stop = self.stop is not None
-        return self._is_cancelled
+        is_cancelled = self._is_cancelled  # The reader thread sets `stop` first.
+        self.has_seen_stop = is_cancelled and self.stop is not None
+        return is_cancelled
 
     @cancelled.setter
     def cancelled(self, is_cancelled: bool) -> None:

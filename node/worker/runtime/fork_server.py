@@ -10,6 +10,7 @@ from __future__ import annotations
 import gc
 import os
 import random
+import signal
 import socket
 import sys
 import warnings
@@ -36,9 +37,11 @@ def open_descriptors() -> set[int]:
 def can_fork(descriptors_before: Set[int]) -> bool:
     """Return whether forks of this process would behave like processes that have each imported the code.
 
-    They would lack its threads, share its connections and files, and repeat each other's random numbers. Call this
-    before `gc.freeze`.
+    They would lack its threads, share its connections and files, and repeat each other's random numbers. A handler for
+    SIGCHLD would take their exit statuses from the template. Call this before `gc.freeze`.
     """
+    if signal.getsignal(signal.SIGCHLD) != signal.SIG_DFL:
+        return False
     if not open_descriptors() <= descriptors_before or any(map(_is_own_generator, gc.get_objects())):
         return False
     with (

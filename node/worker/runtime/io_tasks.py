@@ -11,6 +11,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from contextvars import Context
 from types import FrameType
 from typing import Any, Final
 
@@ -20,7 +21,7 @@ from node.language.messages import SegmentResult
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
-from node.worker.shared_page import LAST_STARTED, LOOP_DEADLINE_NS, LOOP_TICKET, LOOP_TURN_NS
+from node.worker.shared_page import LAST_STARTED, LOOP_DEADLINE_NS, LOOP_POLLED_NS, LOOP_TICKET, LOOP_TURN_NS
 
 RunSegment = Callable[[RunningAttempt], Coroutine[Any, Any, SegmentResult]]
 FinishedCallback = Callable[[RunningAttempt, SegmentResult | BaseException, int, int], None]
@@ -59,7 +60,7 @@ class IoTasks:
         self._flush = flush
         self._stuck = stuck
         self._stop_grace_s = stop_grace_s
-        self._flush_is_scheduled = self._check_is_scheduled = False
+        self._flush_is_scheduled = False
 
     def run_forever(self) -> None:
         """Run the loop. Call this on the main thread."""
@@ -100,9 +101,6 @@ class IoTasks:
     def _start(self, attempts: list[RunningAttempt]) -> None:
         for attempt in attempts:
             attempt.background = asyncio.Task(_Metered(self._run(attempt), attempt, self), loop=self._loop)
-        if not self._check_is_scheduled:
-            self._check_is_scheduled = True
-            self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits)
 
     def _create_task(
         self, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
@@ -124,6 +122,9 @@ class IoTasks:
         )
         words[LAST_STARTED] = attempt.ticket
         self.running[attempt.ticket] = attempt
+        if not words[LOOP_POLLED_NS]:
+            words[LOOP_POLLED_NS] = started_ns
+            self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits, context=Context())
         current_attempt.set(attempt)
         use_legacy_encoding.set(attempt.task.level < EXTENDED_VALUES_LEVEL)
         outcome: SegmentResult | BaseException
@@ -151,7 +152,7 @@ class IoTasks:
                 self._stop(
                     ToStop(attempt.ticket, "timeout", f"the step took longer than {attempt.wall_s:g} s")
                 )
-        self._check_is_scheduled = bool(self.running)
+        self.words[LOOP_POLLED_NS] = now_ns if self.running else 0
         if self.running:
             self._loop.call_later(_CHECK_INTERVAL_S, self._check_limits)
 

@@ -113,6 +113,10 @@ class Dispatch(msgspec.Struct, eq=False):
     def stop_error(self, stop: ToStop) -> StepError:
         return stop_error(self.profile.kind if self.profile is not None else None, stop)
 
+    def stopped_before_start(self, stop: ToStop) -> TaskOutcome:
+        """Build the outcome of a stopped task that no runner has started, and that is therefore not in doubt."""
+        return self.failed(msgspec.structs.replace(self.stop_error(stop), in_doubt=False))
+
     def overrun_message(self) -> str:
         return f"the step took longer than {self.wall_s:g} s"
 

@@ -31,6 +31,7 @@ from node.worker.task_errors import was_cancelled
 # Runners with tasks are checked this often, so a limit is noticed at most this late.
 WATCH_INTERVAL_S: Final = 0.02
 ASSIGNMENTS_MAX: Final = 3  # An unstarted task is reported as lost after this many of its runners have died.
+_BLOCKING_S: Final = 0.05  # A step that runs this long without a pause is blamed for a blocked event loop.
 _LOAD_WEIGHT: Final = 0.05  # of one check in `loop_load`
 
 
@@ -129,38 +130,46 @@ class TaskStopper:
             words = runner.process.page.words
             health, overdue = check_runner(runner, words, now_ns, self._settings)
             if overdue is not None:
-                self._time_out(runner, overdue)
+                self._time_out(runner, overdue, overdue.overrun_message())
             was_slow, runner.is_slow = runner.is_slow, health is RunnerHealth.SLOW
             if runner.is_slow and not was_slow and len(runner.tasks) > (words[CPU_TICKET] in runner.tasks):
                 runner.process.send(encode_frame(ToReturn()))
                 if runner.is_io:
-                    self._on_blocked(runner, words)
+                    self._move_repeatable_tasks(runner, words)
             if runner.is_io:
                 runner.loop_load += _LOAD_WEIGHT * (bool(words[LOOP_TICKET]) - runner.loop_load)
                 if runner.is_slow or runner.is_worn:
+                    self._check_blocking_step(runner, words, now_ns)
                     self._kill_if_harmless(runner, words, now_ns)
         self._listener.on_checked()
 
-    def _time_out(self, runner: RunnerSlot, dispatch: Dispatch) -> None:
+    def _time_out(self, runner: RunnerSlot, dispatch: Dispatch, message: str) -> None:
         if not self._grace_s(dispatch):
-            error = dispatch.error("timeout", dispatch.overrun_message())
+            error = dispatch.error("timeout", message)
             runner.kill(
                 KillReason(
                     "runner_replaced", "a task in it took longer than its limit", dispatch.ticket, error
                 )
             )
         elif dispatch.stop is None or dispatch.gently:
-            dispatch.stop, dispatch.gently = (
-                ToStop(dispatch.ticket, "timeout", dispatch.overrun_message()),
-                False,
-            )
+            dispatch.stop, dispatch.gently = ToStop(dispatch.ticket, "timeout", message), False
             self.request_stop(dispatch)
 
-    def _on_blocked(self, runner: RunnerSlot, words: memoryview) -> None:
+    def _check_blocking_step(self, runner: RunnerSlot, words: memoryview, now_ns: int) -> None:
+        """Isolate the later calls of a step that blocks the event loop, and stop this one if it takes too long."""
+        dispatch, stalled_s = runner.tasks.get(words[LOOP_TICKET]), blocked_s(words, now_ns)
+        if dispatch is None or dispatch.profile is None or stalled_s < _BLOCKING_S:
+            return
+        dispatch.profile.isolate()
+        if stalled_s > (limit_s := self._settings.loop_stall_s_max) and not dispatch.profile.kind.is_turn:
+            advice = "make it a plain function, or await inside it"
+            self._time_out(
+                runner, dispatch, f"the step did not yield to the event loop for {limit_s:g} s; {advice}"
+            )
+
+    def _move_repeatable_tasks(self, runner: RunnerSlot, words: memoryview) -> None:
         """Move the tasks that may run twice. A step that holds the GIL keeps the runner from returning any."""
         blocking, last_started = words[LOOP_TICKET], words[LAST_STARTED]
-        if (dispatch := runner.tasks.get(blocking)) is not None and dispatch.profile is not None:
-            dispatch.profile.isolate()
         movable = [
             ticket
             for ticket, each in runner.tasks.items()
@@ -236,7 +245,9 @@ def outcome_after_runner_loss(lost: LostRunner, ticket: int, *, started: bool) -
         error = dispatch.error(*_cause(lost))
     else:
         return dispatch.lost(
-            *_cause(lost), started=started, at_fault=kill_reason is None and ticket == lost.running
+            *_cause(lost),
+            started=started and not is_before_write,
+            at_fault=kill_reason is None and ticket == lost.running,
         )
     if is_before_write:
         error = msgspec.structs.replace(error, in_doubt=False)

@@ -203,7 +203,7 @@ class RunnerSupervisor:
         if runner is not None:
             runner.is_ready, self._failed_starts = True, 0
         elif template is not None:
-            template.is_ready = True
+            template.is_ready = not template.is_ending
         self._reconcile()
         started = self._started
         if (
