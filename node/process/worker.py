@@ -177,7 +177,7 @@ class NodeWorker:
             self.agent.set_slots(self.budget.slots)
         self.budget.add(self.pool, self.agent.set_slots)
         self.agent.set_capabilities(self._capabilities(self.pool.sandboxes.unavailable_reason))
-        self.agent.set_pool(self.payloads, self.pool.busy)
+        self.agent.set_pool(self.payloads, self.pool.busy, self.pool.occupancy)
         if self._default is None and self._settings.slots_max > self.pool.slots:
             limits = slot_bounds(self.pool.slots, self._settings.slots_max)
             self._lifecycle.run("runners", follow_load(self.budget, limits, self.budget.announce))

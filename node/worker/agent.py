@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from node.beat import next_beat
 from node.errors import ThaiyyalError
-from node.feature_levels import UNANNOUNCED_LEVEL
+from node.feature_levels import LEVEL_0_24, UNANNOUNCED_LEVEL
 from node.language.messages import StepError
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import (
@@ -51,6 +51,7 @@ from node.worker.task_protocol import (
     HeartbeatTakenFar,
     Lead,
     Misplaced,
+    Occupancy,
     Outcomes,
     OutcomesTaken,
     Refusal,
@@ -70,6 +71,7 @@ _OVERHEAD: Final = 200  # bytes per outcome, excluding its result
 OUTCOMES_PER_FRAME_MAX: Final = 4096
 lease_extension_s_max: Final = 10.0
 """The longest lease extension that a leader may grant. A longer one is ignored."""
+_OCCUPANCY_CHECK_S: Final = 0.1
 _BEAT_TOLERANCE_S: Final = 0.01  # A heartbeat can be slightly early or late.
 
 
@@ -175,6 +177,9 @@ class WorkerAgent:
         self._clock = clock or self._loop.time
         self._pool: TaskPool | None = None
         self._busy: Callable[[], float] | None = None
+        self._occupancy: Callable[[], Occupancy | None] = lambda: None
+        self._sent_occupancy = Occupancy()
+        self._occupancy_check: asyncio.TimerHandle | None = None
         self._draining = False
         self._is_suspended = False
         self._drain_deadline: float | None = None
@@ -215,10 +220,14 @@ class WorkerAgent:
 
     # ---- the pool ---------------------------------------------------------------------------------------------
 
-    def set_pool(self, pool: TaskPool | None, busy: Callable[[], float] | None = None) -> None:
+    def set_pool(
+        self,
+        pool: TaskPool | None,
+        busy: Callable[[], float] | None = None,
+        occupancy: Callable[[], Occupancy | None] = lambda: None,
+    ) -> None:
         """Set the pool that runs tasks, or None to run none. `busy` returns the number of busy runners."""
-        self._pool = pool
-        self._busy = busy
+        self._pool, self._busy, self._occupancy = pool, busy, occupancy
         self._send_heartbeat()
 
     def set_slots(self, slots: int) -> None:
@@ -432,6 +441,20 @@ class WorkerAgent:
             self._return_unstarted(frames, error.message)
         if self._is_idle:
             self._send_heartbeat()
+        if self._occupancy_check is None and self.cluster_level >= LEVEL_0_24:
+            self._occupancy_check = self._loop.call_later(_OCCUPANCY_CHECK_S, self._check_occupancy)
+
+    def _check_occupancy(self) -> None:
+        """Send a heartbeat early if the pool wants more tasks, or cannot start some. Repeats while tasks wait."""
+        self._occupancy_check, now, sent = None, self._occupancy(), self._sent_occupancy
+        if now is not None:
+            self._occupancy_check = self._loop.call_later(_OCCUPANCY_CHECK_S, self._check_occupancy)
+            if (
+                now.extra > sent.extra
+                or (now.queued and not sent.queued)
+                or (now.preparing and not sent.preparing)
+            ):
+                self._send_heartbeat()
 
     def _retract_reassigned(self, frames: Iterable[TaskFrame]) -> None:
         """Retract the returns of tasks that are assigned here again, so that no later leader sees them."""
@@ -508,8 +531,18 @@ class WorkerAgent:
         running = len(self._pool.running()) if self._pool is not None else 0
         busy = self._busy() if self._busy is not None else None
         slots = self._info.slots
+        occupancy = self._occupancy() if self.cluster_level >= LEVEL_0_24 else None
+        self._sent_occupancy = occupancy or Occupancy()
         beat = Heartbeat(
-            self.term, self._epoch, self._clock(), self.capacity, running, slots, busy, self._left_s
+            self.term,
+            self._epoch,
+            self._clock(),
+            self.capacity,
+            running,
+            slots,
+            busy,
+            self._left_s,
+            occupancy,
         )
         self._port.send(self.leader_id, beat)
 
@@ -622,7 +655,7 @@ class WorkerAgent:
         Unacknowledged outcomes are lost with this process. The next leader decides what happens to their attempts.
         """
         self._closed = True
-        for handle in (self._beat, self._lease):
+        for handle in (self._beat, self._lease, self._occupancy_check):
             if handle is not None:
                 handle.cancel()
         self._beat = self._lease = None

@@ -82,6 +82,7 @@ from node.worker.scheduling.assignment import (
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
+from node.worker.scheduling.occupancy import occupancy_of
 from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer
 from node.worker.scheduling.package_groups import PackageGroups
 from node.worker.scheduling.pending_secrets import PendingSecrets
@@ -91,6 +92,7 @@ from node.worker.scheduling.task_stopper import TaskStopper, outcome_after_runne
 from node.worker.settings import WorkerSettings
 from node.worker.step_log import log_to_logger
 from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
+from node.worker.task_protocol import Occupancy
 
 OnTraced = Callable[
     [Task, SegmentKind, SegmentResult | AttemptLoss, float, float, Mapping[str, Mapping[str, str | int]]],
@@ -343,6 +345,10 @@ class WorkerPool:
         """Return the average number of busy runners, excluding those of tasks with `resources`."""
         return self._load.busy(clocks.awake(), self._shared_runners())
 
+    def occupancy(self) -> Occupancy | None:
+        """Return the tasks that wait, if there are any."""
+        return occupancy_of(self._tasks.values(), self._groups(), clocks.awake())
+
     def demand(self) -> float:
         """Return how many runners would be busy if there were enough of them."""
         waiting = [each for backlog in self._backlogs() for each in backlog.cpu]
@@ -391,7 +397,7 @@ class WorkerPool:
         """
         if self._supervisor.is_closing:
             raise Overloaded("the worker is shutting down", limit="worker_closed")
-        tasks, settings = self._tasks, self._settings
+        tasks, settings, now = self._tasks, self._settings, clocks.awake()
         excess = len(tasks) + len(frames) - settings.backlog_max
         if excess > 0 and excess > self.credits_max:  # `credits_max` is costly, so check it last.
             raise Overloaded(
@@ -406,7 +412,7 @@ class WorkerPool:
             if key in tasks:
                 continue
             limit_s = task.deadline_s if task.deadline_s is not None else settings.task_wall_s_max
-            dispatch = tasks[key] = Dispatch(frame, key, limit_s)
+            dispatch = tasks[key] = Dispatch(frame, key, limit_s, accepted_at=now)
             self._enqueue(dispatch)
         self._outstanding_peak = max(self._outstanding_peak, len(tasks))
         self._assign_backlogs()

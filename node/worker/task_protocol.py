@@ -167,6 +167,16 @@ class Outcomes(Struct, frozen=True, array_like=True, tag=21):
     outcomes: list[TaskOutcome]
 
 
+class Occupancy(Struct, frozen=True, array_like=True):
+    """Describes a worker's tasks that wait, so that the leader sends only as many as the worker can start."""
+
+    extra: int = (
+        0  # tasks beyond its prefetch window: the running ones that need no slot, and maybe more like them
+    )
+    queued: list[TaskKey] = []  # tasks that wait for a slot, and that another worker may take
+    preparing: list[TaskKey] = []  # other unstarted tasks, such as those whose code is being loaded
+
+
 class Heartbeat(Struct, frozen=True, array_like=True, tag=22):
     """A worker's heartbeat. `sent_at` is on the worker's own clock, and means nothing to other nodes."""
 
@@ -178,6 +188,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=22):
     slots: int = 0  # current number of runners; if 0, the report's value applies
     busy: float | None = None  # average number of busy runners
     left_s: float | None = None  # as in `Report`
+    occupancy: Occupancy | None = None  # None if no task waits; requires feature level 21
 
 
 class TaskHeartbeats(Struct, frozen=True, array_like=True, tag=23):

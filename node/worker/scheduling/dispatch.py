@@ -81,6 +81,7 @@ class Dispatch(msgspec.Struct, eq=False):
     runner: RunnerSlot | None = None  # the runner that it is assigned to
     ticket: int = 0  # its ID in that runner; 0 if unassigned
     assigned_at: float = 0.0  # monotonic
+    accepted_at: float = 0.0  # monotonic
     cost_us: float = 0.0  # estimated duration at the time of assignment
     times_assigned: int = 0
     stop: ToStop | None = None  # set when a stop is requested

@@ -34,6 +34,12 @@ class RunnerGroup:
         self._peaks = {True: 0, False: 0}  # busy runners since `_shrunk_at`, by `is_io`
 
     @property
+    def is_growing(self) -> bool:
+        """Whether runners are being started."""
+        ready = sum(each.can_be_used for each in self.runners)
+        return ready < sum(self.supervisor.counts.values())
+
+    @property
     def is_in_use(self) -> bool:
         """Whether the group has waiting or running tasks."""
         return bool(self.backlog) or any(runner.tasks for runner in self.runners)

@@ -8,6 +8,8 @@ full and waits are short. If a wait exceeds `target_s`, the window shrinks to th
 For long tasks, that is the number of slots plus one. For short tasks, the window grows to the worker's capacity. It
 also does for I/O tasks, however late they report, because they never wait for a slot.
 
+A task that waits inside its step needs no slot, so it does not count towards the window (workers/rebalancing.py).
+
 The round trip to a distant worker does not count as waiting. The tasks that the slots run in that time are added to the
 window.
 
@@ -112,6 +114,11 @@ class PrefetchWindow:
         self._ended_at = now
         if in_flight >= self.size - 1.0 and dispatched_at > self._slow_at:
             self.size += 2.0
+
+    def cut(self, now: float) -> None:
+        """Shrink the window to its minimum, because tasks wait at this worker while another is free."""
+        self.size = self._least
+        self._cut_at = self._slow_at = now
 
     def reset_if_idle(self, now: float) -> None:
         """Reset the window after a long idle period. Called when a task is dispatched to a worker that has none."""

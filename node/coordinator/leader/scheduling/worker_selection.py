@@ -32,6 +32,7 @@ from node.language.policies.resources import CPU, MEMORY, PREEMPTIBLE, amounts_o
 from node.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame
+from node.worker.task_protocol import Occupancy
 
 NOT_REPORTED: Final = "it has not reported to this leader yet"
 UNPACKING: Final = "it is being unpacked"
@@ -89,6 +90,7 @@ class Worker:
         "is_local",
         "labels",
         "left",
+        "occupancy",
         "offer",
         "packages",
         "placer_labels",
@@ -148,13 +150,14 @@ class Worker:
         self.left = 0  # The part of `free` that remains during a scheduling pass.
         self.slots = 1  # The number of runners.
         self.busy: float | None = None  # Mean number of busy runners, if reported.
+        self.occupancy = Occupancy()  # As of its last heartbeat.
         self.votes = False  # Whether it may vote, and so is needed for more than its runners.
 
     @property
     def prefetch_limit(self) -> int:
         """The number of attempts that the worker is given at once."""
         if self.window is not None and self.window.size < self.capacity:
-            return int(self.window.size)
+            return min(int(self.window.size) + self.occupancy.extra, self.capacity)
         return self.capacity
 
     @property
@@ -163,8 +166,8 @@ class Worker:
         limit = self.capacity
         if self.window is not None and self.window.size < limit:
             limit = int(self.window.size)
-            if self.waiting:
-                limit = min(limit + len(self.waiting), self.capacity)
+            if self.waiting or self.occupancy.extra:
+                limit = min(limit + max(len(self.waiting), self.occupancy.extra), self.capacity)
         return limit - len(self.running) - len(self.reserved) + len(self.holding)
 
     @property

@@ -8,7 +8,13 @@ from node.language.messages import SegmentResult, StepError
 
 
 def failure_result(
-    state: State, key: AttemptKey, code: str, text: str, *, retryable: bool = True
+    state: State,
+    key: AttemptKey,
+    code: str,
+    text: str,
+    *,
+    retryable: bool = True,
+    in_doubt: bool | None = None,
 ) -> SegmentResult:
     """Build a failed result for a task, attributed to its effectful step."""
     x = state.executions.get(key[0])
@@ -17,4 +23,4 @@ def failure_result(
         program = state.definitions[x.plan].program
         if 0 <= key[1] < len(program.segments):
             node = program.last_steps[key[1]]
-    return SegmentResult({}, (), None, {}, StepError(code, text, node, retryable))
+    return SegmentResult({}, (), None, {}, StepError(code, text, node, retryable, in_doubt=in_doubt))

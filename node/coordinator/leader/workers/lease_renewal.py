@@ -9,6 +9,7 @@ from typing import Any
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.workers.departures import Departures
+from node.coordinator.leader.workers.rebalancing import apply_occupancy
 from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTable, WorkerSession
 from node.worker.task_protocol import Heartbeat, HeartbeatTaken, HeartbeatTakenFar, TaskPort
 
@@ -87,7 +88,9 @@ class LeaseRenewer:
         if beat.slots and beat.slots != remote.report.info.slots:
             self._resize(remote, beat.slots)
         if remote.is_attached:
-            self._leader.scheduler.workers[peer].busy = beat.busy
+            worker = self._leader.scheduler.workers[peer]
+            worker.busy = beat.busy
+            apply_occupancy(self._leader, worker, beat.occupancy, now)
             if now - remote.stops_sent_at > self._settings.stop_again_s:
                 remote.stops_sent_at = now
                 self._leader.scheduler.assignments.resend_stops(peer)

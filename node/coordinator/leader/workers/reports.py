@@ -96,7 +96,11 @@ class ReportHandler:
         charged = self._assignments.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
-            in_flight = len(worker.running) - len(worker.holding) if worker is not None else 0
+            in_flight = (
+                len(worker.running) - len(worker.holding) - worker.occupancy.extra
+                if worker is not None
+                else 0
+            )
             handed = worker.dispatched.get(key) if worker is not None else None
             entry = charged.get(key) if charged else None
             lost_us = 0
@@ -138,6 +142,8 @@ class ReportHandler:
                         )
             elif outcome.lost is not None:
                 self._breakers.release_probe(key)
+                if worker is not None and key in worker.occupancy.queued:  # A recall is not a failed start.
+                    self.requeues.pop(key, None)
                 self.handle_loss(key, ready, outcome.lost, details, receipt, node=node, held_us=lost_us)
         if len(self._scheduler):
             self._dispatcher.schedule()
@@ -235,9 +241,8 @@ class ReportHandler:
                     receipt=receipt,
                 )
                 return None
-            result = failure_result(
-                self._replica.state, key, "timeout", "no heartbeat came within heartbeat_s"
-            )
+            text = "no heartbeat came within heartbeat_s"
+            result = failure_result(self._replica.state, key, "timeout", text, in_doubt=result.error.in_doubt)
         first: CommitReceipt | None = None
         hedging = self._hedging
         if hedging.dispatched_at and ready is not None:

@@ -1,0 +1,35 @@
+"""Finds the tasks of a pool that wait, either inside their step or for their start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from node.worker.scheduling.dispatch import Dispatch
+from node.worker.scheduling.runner_group import RunnerGroup
+from node.worker.task_protocol import Occupancy
+
+WAITING_S: Final = 0.09
+"""The time for which a task must have been in the pool to count as waiting."""
+_GROWTH_MAX: Final = 32  # The next tasks may need slots after all, so only this many are requested at once.
+
+
+def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: float) -> Occupancy | None:
+    """Return the occupancy for the leader, or None if no task waits. `now` is from `clocks.awake`."""
+    full = {
+        id(queue)
+        for group in groups
+        if not group.is_growing
+        for queue in (group.backlog.cpu, group.backlog.io)
+    }
+    idle, queued, preparing = 0.0, [], []
+    for dispatch in tasks:
+        if now - dispatch.accepted_at < WAITING_S:
+            break  # The rest are newer.
+        if dispatch.runner is None:
+            (queued if id(dispatch.queue) in full else preparing).append(dispatch.key)
+        elif dispatch.profile is not None and dispatch.frame.size is None:
+            idle += dispatch.package is not None if dispatch.is_io else 1 - dispatch.profile.busy_share
+    count = round(idle)
+    extra = count if queued or preparing else count + min(count, _GROWTH_MAX)
+    return Occupancy(extra, queued, preparing) if count or queued or preparing else None
