@@ -28,6 +28,14 @@ from typing import TYPE_CHECKING, Any
 
 from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed
+from thaiyyal.contract.existing_connections import (
+    ExistingConnection,
+    HttpConnection,
+    HttpResult,
+    MysqlConnection,
+    PostgresConnection,
+    SqliteConnection,
+)
 from thaiyyal.contract.fields import Code, Html, Secret, raw
 from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 from thaiyyal.files import File
@@ -66,14 +74,20 @@ __all__ = [
     "Decision",
     "Event",
     "ExecutionFailed",
+    "ExistingConnection",
     "File",
     "GraphQLError",
     "GraphQLResponse",
     "Html",
+    "HttpConnection",
+    "HttpResult",
+    "MysqlConnection",
     "NondeterminismError",
     "NotRecorded",
+    "PostgresConnection",
     "Progress",
     "Secret",
+    "SqliteConnection",
     "Start",
     "StepContext",
     "StepFailed",

@@ -24,7 +24,7 @@ from typing import Any, NoReturn, TypeVar
 from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
 from thaiyyal.contract.introspection import check_for_package, describe_step
-from thaiyyal.contract.invocation import call_step, call_trigger, validate_yielded
+from thaiyyal.contract.invocation import call_trigger, run_step_function, validate_yielded
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
@@ -135,9 +135,7 @@ async def run_step(
         raise StepFailed(f"the step has no field {min(unknown)}", code="invalid_data", retryable=False)
     ctx = ctx or Context()
     ctx.inputs, ctx.data = given, data = _round_trip([inputs, fields])
-    if declared.is_async:
-        return _round_trip(await call_step(declared, given, data, connection, ctx))
-    return _round_trip(await asyncio.to_thread(call_step, declared, given, data, connection, ctx))
+    return _round_trip(await run_step_function(declared, given, data, connection, ctx))
 
 
 class Reading:

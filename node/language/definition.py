@@ -141,7 +141,7 @@ class Definition:
         name = None
         if step.type == "http":
             name = (step.data or {}).get("client")
-        elif self.packages and (own := self.parameters_of(step)) is not None and own[1].connection:
+        elif (own := self.parameters_of(step)) is not None and own[1].connection:
             name = self.fields_of(step)[0].get("connection")
         return name if type(name) is str and "{{" not in name else ""
 

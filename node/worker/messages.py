@@ -28,7 +28,7 @@ Effect = Literal["pure", "read", "write", "wait"]
 Stream = Literal["log", "stdout", "stderr"]
 """The source of a log line: `ctx.log`, or one of the two standard streams."""
 
-BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
+BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows", "call"]
 """The kinds of request that a step can send to its node's `AccessBroker`."""
 
 SECRET_NOT_READY: Final = "store_unavailable"  # noqa: S105 - an error code
@@ -362,6 +362,7 @@ class SegmentKind(Struct, frozen=True, array_like=True):
     analytics_steps: tuple[str, ...] = ()  # IDs of the steps that query the analytics tables
     needs_modules: bool = False  # Its plan has steps from `--load`.
     is_turn: bool = False  # It runs a workflow function.
+    existing_connection: tuple[str, ...] = ()  # (step, name, type), if a Python step makes calls on one
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):

@@ -77,6 +77,7 @@ from node.worker.messages import (
     ToStop,
     ToTasks,
 )
+from node.worker.python_steps.connection_calls import call_through_node, run_call
 from node.worker.python_steps.user_steps import (
     StepTypesInvalid,
     current_attempt,
@@ -157,6 +158,9 @@ class RunnerRuntime:
         self._background = BackgroundLoop()
         self._background.new_event_loop = self._new_event_loop
         self._streams: tuple[AttemptStream, ...] = ()
+        outbox.call_connection = lambda step, request: asyncio.run_coroutine_threadsafe(
+            run_call(segments.services, call_through_node, step, request), self._background.running_loop()
+        )
         if package is not None:
             package.attach(outbox, self._background)
 

@@ -127,7 +127,12 @@ def check_for_package(name: str, described: Json) -> None:
             )
         if field == "connection" and not schema.get("x-connection"):
             raise StepTypeError(
-                f"{name}: annotate the parameter `connection` with one of the package's connections"
+                f"{name}: annotate the parameter `connection` with one of the package's connections, "
+                "or with a class for an existing one, such as thaiyyal.HttpConnection"
+            )
+        if schema.get("x-existing") and described.get("effect", "pure") == "pure":
+            raise StepTypeError(
+                f'{name}: only a step with effect="read" or "write" can use an existing connection'
             )
         if has_flag(schema, "x-secret"):
             raise StepTypeError(

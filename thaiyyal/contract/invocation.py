@@ -5,16 +5,18 @@ Plain values are converted to the annotated type of each parameter, such as an e
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import AsyncGenerator, Callable, Mapping
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, cast, get_args
 
 from thaiyyal.contract.compensations import CALL, compensation_arguments, with_defaults
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, load, needs_conversion
 from thaiyyal.contract.conversion.shapes import resolved
 from thaiyyal.contract.defaults import with_fresh_defaults
+from thaiyyal.contract.existing_connections import ConnectionCaller, ExistingConnection
 from thaiyyal.contract.introspection import connection_fields
 from thaiyyal.contract.triggers import Event, Progress, Trigger, position_bytes_max
 from thaiyyal.step_types import StepContext, StepFailed, UserStepType
@@ -37,7 +39,10 @@ def call_step(
 
     `exact` means that the caller is a workflow function, which has dumped the arguments for these annotations.
     """
-    function = declared.function
+    function, name = declared.function, data.get("connection")
+    given_connection: object = connection
+    if connection is None and name is not None and (kind := existing_connection_of(function)):
+        given_connection = kind(name, cast(ConnectionCaller, ctx), may_write=declared.effect == "write")
     if exact and CALL in data:
         data = compensation_arguments(declared, data)
     elif exact:
@@ -51,9 +56,30 @@ def call_step(
                 first
             ]
             inputs = given if declared.takes_input == "all" else [given, *inputs[1:]]
-    if connection is not None or "connection" in data:
-        data = {**data, "connection": connection}
+    if given_connection is not None or "connection" in data:
+        data = {**data, "connection": given_connection}
     return declared.call(inputs, with_fresh_defaults(function, data), ctx)
+
+
+async def run_step_function(
+    declared: UserStepType,
+    inputs: list[Any],
+    data: dict[str, Any],
+    connection: Connection | None,
+    ctx: StepContext,
+) -> Any:
+    """Run `call_step` to its end. A synchronous function runs in a thread."""
+    if declared.is_async:
+        return await call_step(declared, inputs, data, connection, ctx)
+    return await asyncio.to_thread(call_step, declared, inputs, data, connection, ctx)
+
+
+@cache
+def existing_connection_of(function: Callable[..., Any]) -> type[ExistingConnection] | None:
+    """Return the class of a function's `connection` parameter, if it is an `ExistingConnection`."""
+    hint = hints_of(function).get("connection")
+    classes = (each for each in (hint, *get_args(hint)) if isinstance(each, type))
+    return next((each for each in classes if issubclass(each, ExistingConnection)), None)
 
 
 def step_result(declared: UserStepType, value: Any, *, exact: bool) -> Any:

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import read_docstring, shortened
+from thaiyyal.contract.existing_connections import ExistingConnection
 from thaiyyal.contract.fields import MARKUP_FLAGS, Code, Flag, Html, Secret
 
 Json = dict[str, Any]
@@ -116,6 +117,8 @@ class AnnotationReader:
     def _class_schema(self, kind: type, arguments: tuple[Any, ...], depth: int) -> Json:
         if issubclass(kind, Connection):
             return {"type": "string", "x-connection": kind.type_name}
+        if issubclass(kind, ExistingConnection):
+            return {"type": "string", "x-connection": kind.type_name, "x-existing": True}
         if issubclass(kind, enum.Enum):
             return {"type": "integer"} if issubclass(kind, enum.Flag) else _choices(tuple(kind))
         if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__"):

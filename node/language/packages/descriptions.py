@@ -7,6 +7,7 @@ of an object, whose properties may have these keywords:
 - `x-file`: bytes.
 - `x-input`: an incoming edge may supply the value instead.
 - `x-connection`: the connection type of the `connection` field.
+- `x-existing`: the function uses that connection through calls, and does not open it.
 """
 
 from __future__ import annotations

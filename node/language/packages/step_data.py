@@ -14,7 +14,7 @@ from typing import Any, Final
 from node.language.definition import ValidationIssue
 from node.language.packages.descriptions import Schema
 from node.language.packages.schema_validation import validate_against_schema
-from node.language.steps.base import StepType
+from node.language.steps.base import StepParameters, StepType
 from thaiyyal.contract.type_hints import has_flag
 
 _TEMPLATE: Final = re.compile(
@@ -58,6 +58,11 @@ def validate_step_arguments(step_type: StepType, given: Any, path: str, level: i
             parameters.schema, without_editor_fields(parameters.schema, given), path, templates=level > 1
         )
     return found
+
+
+def uses_existing_connection(parameters: StepParameters) -> bool:
+    """Return whether the function's `connection` is an `ExistingConnection`, which it does not open itself."""
+    return bool(parameters.connection) and "x-existing" in parameters.schema["properties"]["connection"]
 
 
 def looks_like_template(text: str) -> bool:

@@ -338,7 +338,7 @@ class AccessBroker:
         kind = session.kind
         if what in _HTTP_STEP_REQUESTS and step and step == kind.http_step:
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
-        if what == "rows" and step in kind.analytics_steps:
+        if (what == "rows" and step in kind.analytics_steps) or (what == "call" and kind.existing_connection):
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         is_of_client = what == "secret" and step == kind.http_step and resource in kind.secrets
         if what not in _ACTION_FOR or (step not in kind.python_steps and not is_of_client):

@@ -11,6 +11,7 @@ from node.framing import encode_frame
 from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
 from node.worker.messages import FromBrokerRequest, ToResponse
 from node.worker.supervision.runner_process import RunnerProcess
+from thaiyyal.contract.existing_connections import request_bytes_max
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -39,7 +40,9 @@ def handle_runner_request(
     elif request.what == "rows" and len(request.thing) > query_chars_max:
         text = f"the query and its params have {len(request.thing)} characters (limit: {query_chars_max}); shorten them"
         refused = ToResponse(request.number, text, "request_invalid")
-    elif request.what != "rows" and len(request.thing) > thing_chars_max:
+    elif request.what == "call" and len(request.thing) > 2 * request_bytes_max:
+        refused = ToResponse(request.number, "the call on the connection is too large", "request_invalid")
+    elif request.what not in ("rows", "call") and len(request.thing) > thing_chars_max:
         text = f"the name has {len(request.thing)} characters (limit: thing_chars_max={thing_chars_max})"
         refused = ToResponse(request.number, text, "request_invalid")
     elif session.pending_count >= asks_max:

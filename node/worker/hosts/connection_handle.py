@@ -7,9 +7,10 @@ from functools import cached_property
 from typing import Final
 
 from node import clocks
+from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.hosts import HostInvalid, normalize_host
 from node.values.secret_forms import iter_encoded_forms
-from node.worker.broker.access_broker import AccessSession
+from node.worker.broker.access_broker import AccessBroker, AccessEvent, AccessSession
 from node.worker.connections.authorizer import EgressAuthorizer, format_endpoint_cached
 from node.worker.connections.virtual_addresses import LOCALHOST, LOOPBACK
 from node.worker.data_protection.redaction import Redactor, iter_secret_parts
@@ -86,6 +87,12 @@ class ConnectionHandle:
                 )
         addresses = self.reached[host, port] = await connections.reach(self.opened, given, port)
         return addresses if authorizer is None else []
+
+    def report_endpoints(self, broker: AccessBroker, session: AccessSession) -> None:
+        """Record that a task has used the endpoints of this connection."""
+        for host, port in self.reached:
+            endpoint, verdict = format_endpoint_cached(host, port), AuthorizationDecision("yes")
+            broker.report_access(AccessEvent(session, session.kind.step_id, "connect", endpoint, verdict))
 
     def addresses_of(self, host: str, port: int) -> list[str] | None:
         """Return the checked addresses for the egress proxy, which cannot tell `localhost` from 127.0.0.1."""

@@ -18,6 +18,8 @@ class HostFailed(ThaiyyalError):
 
     code = "host_failed"
 
+    retry_after_s = 0
+
     def __init__(
         self, message: str, *, code: str = "host_failed", field: str = "", retryable: bool = True
     ) -> None:

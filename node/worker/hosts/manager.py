@@ -112,6 +112,15 @@ class HostManager:
         )
         return operation.output_filter.text(await operation.result(str))
 
+    def start_step(
+        self, pin: str, caller: AccessSession, opened: DecryptedConnection, *arguments: Any
+    ) -> HostOperation:
+        """Run a step of an integration for a Python step, in a host with that step's permissions."""
+        session = _standalone_session(caller.tenant, caller.workflow, caller.kind.step_id)
+        host = self.host_for(self.key_for(pin, session))
+        host.has_secrets = True  # The request has decrypted values.
+        return HostOperation(host, session, opened, "step", *arguments)
+
     async def replay(self, pin: str, tenant: str, workflow: str, step: str, *arguments: Any) -> Any:
         """Replay a function in the host that its step would use. See thaiyyal/workflows/inspection.py."""
         return await self._ask_function(pin, tenant, workflow, step, "replay", *arguments)

@@ -55,10 +55,10 @@ class HostOperation(HostLease):
         elif host.is_ready:
             self.on_ready()
 
-    async def result(self, kind: Any) -> Any:
+    async def result(self, kind: Any, within_s: float | None = None) -> Any:
         """Wait for the response, and convert it to the type `kind`. Raises `HostFailed`."""
         try:
-            async with asyncio.timeout(answer_s_max):
+            async with asyncio.timeout(within_s or answer_s_max):
                 await self._ended.wait()
             if self._error is not None:
                 raise self._error

@@ -19,6 +19,7 @@ import os
 import threading
 import traceback
 from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Future
 from contextvars import ContextVar, copy_context
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -53,8 +54,8 @@ from node.worker.runtime.zombie_reaper import exit_if_forked
 from thaiyyal.contract.connections import Connection, ConnectionFailed
 from thaiyyal.contract.conversion import hints_of, needs_conversion
 from thaiyyal.contract.defaults import with_fresh_defaults
-from thaiyyal.contract.introspection import describe_step
-from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.introspection import check_for_package, describe_step
+from thaiyyal.contract.invocation import call_step, existing_connection_of, step_result
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
@@ -99,6 +100,8 @@ class CurrentAttempt(Protocol):
     def ask(self, step: str, what: BrokerRequestKind, thing: str) -> Any: ...
 
     async def await_answer(self, step: str, what: BrokerRequestKind, thing: str) -> Any: ...
+
+    def call_connection(self, step: str, request: bytes) -> Future[bytes]: ...
 
     def secret(self, step: str, name: str) -> Any: ...
 
@@ -167,7 +170,10 @@ def load_step_types(
                 f"{declared.function.__module__} registers a step type {name}, which is built in; choose another name"
             )
     module_context = ModuleContext(before)
-    return {name: adapt(declared, module_context) for name, declared in registered().items()}
+    try:
+        return {name: adapt(declared, module_context) for name, declared in registered().items()}
+    except StepTypeError as error:
+        raise StepTypesInvalid(str(error)) from error
 
 
 def _module_name(path: str) -> str:
@@ -198,6 +204,8 @@ def adapt(declared: UserStepType, module_context: ModuleContext | None = None) -
 def _parameters(declared: UserStepType) -> StepParameters:
     """Describe the function's parameters for validation. With a context, it can see all inputs and fields."""
     described = describe_step(declared)
+    if uses_connection := existing_connection_of(declared.function) is not None:
+        check_for_package(declared.name, described)
     takes_all = declared.takes_others or declared.takes_input == "all" or declared.takes_context
     return StepParameters(
         inputs="all" if takes_all else declared.takes_input,
@@ -209,6 +217,7 @@ def _parameters(declared: UserStepType) -> StepParameters:
         schema=described["schema"],
         result=described["result"],
         code=code_fields(described["schema"]),
+        connection=described["connection"] if uses_connection else "",
         repeatable=declared.repeatable,
     )
 
@@ -267,7 +276,8 @@ def _with_open_records(schema: Any) -> Any:
 
 def step_function(declared: UserStepType, module_context: ModuleContext) -> Callable[..., Any]:
     """Return the `StepType.run` of a registered function. It takes the step's open connection as a fifth argument."""
-    takes_context, origin = declared.takes_context, f"step type {declared.name}"
+    uses_connection = existing_connection_of(declared.function) is not None
+    takes_context, origin = declared.takes_context or uses_connection, f"step type {declared.name}"
     is_plain = not any(
         needs_conversion(hint) for name, hint in hints_of(declared.function).items() if name != "return"
     )
@@ -288,7 +298,7 @@ def step_function(declared: UserStepType, module_context: ModuleContext) -> Call
         context: StepContext | None,
         connection: Connection | None,
     ) -> Any:
-        if connection is None and not step.is_exact:
+        if connection is None and not step.is_exact and not uses_connection:
             if is_plain:
                 return declared.call(given, with_fresh_defaults(declared.function, data), context)
             connection = data.get("connection")  # It is an ordinary field.
@@ -443,6 +453,9 @@ class RunnerStepContext:
 
     async def asecret(self, name: str, /) -> Any:
         return await self._attempt.await_secret(self._step_id, str(name))
+
+    def call_connection(self, request: bytes) -> Future[bytes]:
+        return self._attempt.call_connection(self._step_id, request)
 
     def token(self, audience: str, /) -> str:
         return self._redact_token(self._attempt.ask(self._step_id, "token", _audience(audience)))

@@ -14,8 +14,9 @@ import os
 import socket
 import sys
 import threading
-from collections.abc import Iterator, Mapping
-from contextvars import ContextVar
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
+from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from node import clocks
@@ -67,6 +68,7 @@ class RunnerOutbox:
         self._merged: dict[int, FromHeartbeat] = {}  # by ticket
         self._merged_lock = threading.Lock()
         self.broker_client: Final = BrokerClient(self.send)
+        self.call_connection: Callable[[str, bytes], Future[bytes]]  # set by the runner
 
     def send(self, message: FromRunner) -> None:
         """Send a message. Blocks while the node is not reading."""
@@ -183,6 +185,12 @@ class RunningAttempt:
         return await asyncio.wrap_future(
             self._outbox.broker_client.request_resource(self.ticket, step, what, thing)
         )
+
+    def call_connection(self, step: str, request: bytes) -> Future[bytes]:
+        """Start a call on the step's existing connection, from any thread."""
+        context = copy_context()
+        context.run(current_attempt.set, self)
+        return context.run(self._outbox.call_connection, step, request)
 
     def secret(self, step: str, name: str) -> Any:
         """Fetch a secret, and redact it from the attempt's later output. Blocks. Raises `StepFailed`."""

@@ -16,6 +16,7 @@ from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
 
 _T = TypeVar("_T")
+_starting = threading.Lock()
 
 
 class BackgroundLoop:
@@ -41,11 +42,17 @@ class BackgroundLoop:
                 done.set_exception(error)
             attempt.background = None
 
-        if self.loop is None:
-            self.loop = self.new_event_loop()
-            Context().run(threading.Thread(target=self.loop.run_forever, name="loop", daemon=True).start)
-        self.loop.call_soon_threadsafe(self.loop.create_task, run())
+        loop = self.running_loop()
+        loop.call_soon_threadsafe(loop.create_task, run())
         return done.result()
+
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        """Return the loop, and start it if needed. May be called from any thread."""
+        with _starting:
+            if self.loop is None:
+                self.loop = self.new_event_loop()
+                Context().run(threading.Thread(target=self.loop.run_forever, name="loop", daemon=True).start)
+            return self.loop
 
     def cancel(self, attempt: RunningAttempt) -> None:
         """Cancel the coroutine of an attempt, if it has one. May be called from any thread."""

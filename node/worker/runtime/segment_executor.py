@@ -11,10 +11,11 @@ from typing import Any, Final
 from msgspec import structs
 
 from node.language.classification.reads import StepFlow, flows_of
-from node.language.definition import LoadError
+from node.language.definition import Definition, LoadError
 from node.language.loading.loader import load
 from node.language.messages import Spawn, StepError
 from node.language.packages.descriptions import PackageDescription
+from node.language.packages.step_data import uses_existing_connection
 from node.language.packages.steps import step_types_of
 from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import python_name
@@ -84,6 +85,10 @@ class SegmentExecutor:
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
 
+    @property
+    def services(self) -> Services:
+        return self._services
+
     def load(
         self, plan_hash: bytes, definition: bytes, packages: Iterable[PackageDescription] = ()
     ) -> LoadedPlan:
@@ -115,6 +120,9 @@ class SegmentExecutor:
                     deployed.add(step.id)
                     if not registry[name].is_async:
                         synchronous.add(segment.index)
+            existing = _existing_connection(plan.definition, last.step)
+            http_step = next(((step.id, _client_of(step)) for step in steps if step.type == "http"), ("", ""))
+            http_id, http_client = existing[:2] if existing[2:] == ("http",) else http_step
             kinds.append(
                 SegmentKind(
                     is_io,
@@ -128,9 +136,10 @@ class SegmentExecutor:
                     tuple([(index, step.id, step.type) for index, step in named]),
                     any(getattr(plan.steps[index].step.data, "has_links", False) for index in segment.steps),
                     tuple([step.id for step in steps if self._is_python(step) or step.id in deployed]),
-                    next((step.id for step in steps if step.type == "http"), ""),
+                    http_id,
                     tuple(self._reads_of(steps)) if secrets else (),
-                    http_client=next((_client_of(step) for step in steps if step.type == "http"), ""),
+                    http_client=http_client,
+                    existing_connection=existing,
                     secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
                     package=needs,
                     analytics_steps=tuple([step.id for step in steps if is_analytics_step(step, plan.level)]),
@@ -249,6 +258,12 @@ def _with_item_keys(
         error = StepError("expression", str(problem), plan.steps[spawn.step].id, retryable=False)
         return SegmentResult({}, (), None, {}, error)
     return structs.replace(result, spawn=structs.replace(spawn, keys=keys))
+
+
+def _existing_connection(definition: Definition, step: Step) -> tuple[str, ...]:
+    """Return the value of `SegmentKind.existing_connection` for a segment that ends with this step."""
+    own, name = definition.parameters_of(step), definition.connection_of(step)
+    return (step.id, name, own[1].connection) if own and name and uses_existing_connection(own[1]) else ()
 
 
 def _client_of(step: Step) -> str:

@@ -14,11 +14,9 @@ from functools import partial
 from typing import Final
 
 from node import clocks
-from node.authorization.evaluator import AuthorizationDecision
 from node.errors import ThaiyyalError
 from node.framing import encode_frame
-from node.worker.broker.access_broker import AccessEvent, is_retryable_broker_error
-from node.worker.connections.authorizer import format_endpoint_cached
+from node.worker.broker.access_broker import is_retryable_broker_error
 from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
 from node.worker.hosts.interfaces import HostFailed
@@ -33,7 +31,6 @@ from node.worker.supervision.runner_slot import KillReason, RunnerSlot
 from node.worker.supervision.supervisor import SupervisorEvents
 from node.worker.task_errors import format_step_message
 
-_YES: Final = AuthorizationDecision("yes")
 _GroupKey = tuple[PackageSetup, str]  # with the tenant
 
 
@@ -76,7 +73,8 @@ class PackageGroups:
         pin, connection, type_name = session.kind.package
         if connection:
             try:
-                dispatch.connection = self._hosts.authorized_connection(session, connection, type_name)
+                found = self._hosts.authorized_connection(session, connection, type_name)
+                dispatch.connection = None if session.kind.existing_connection else found
             except ThaiyyalError as error:
                 self._fail(dispatch, error)
                 return True
@@ -150,14 +148,9 @@ class PackageGroups:
 
     def report_endpoints(self, dispatch: Dispatch) -> None:
         """Record that a task has used the endpoints of its connection."""
-        session = dispatch.access_session
         assert dispatch.handle is not None
-        assert session is not None
-        for host, port in dispatch.handle.reached:
-            event = AccessEvent(
-                session, session.kind.step_id, "connect", format_endpoint_cached(host, port), _YES
-            )
-            self._hosts.access_broker.report_access(event)
+        assert dispatch.access_session is not None
+        dispatch.handle.report_endpoints(self._hosts.access_broker, dispatch.access_session)
 
     # ---- groups
 

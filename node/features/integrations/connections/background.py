@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from node.cluster.background import BackgroundService, NodeContext
@@ -10,6 +11,7 @@ from node.features.integrations.connections.connection_tester import ConnectionT
 from node.features.integrations.connections.http_requests import HttpConnectionProvider
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker
 from node.features.integrations.connections.provider import NodeConnectionProvider
+from node.features.integrations.connections.step_calls import serve_call
 
 
 class ConnectionService(BackgroundService):
@@ -23,6 +25,7 @@ class ConnectionService(BackgroundService):
         http_provider = HttpConnectionProvider(node.access_broker, provider, self.errors)
         node.access_broker.register_provider("client", http_provider.client)
         node.access_broker.register_provider("fared", http_provider.record_outcome)
+        node.access_broker.register_provider("call", partial(serve_call, node))
         node.hosts.use_connections(provider)
 
     async def run(self) -> None:

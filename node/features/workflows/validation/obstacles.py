@@ -245,10 +245,6 @@ class ObstacleChecker:
         connection = definition.connection_of(step)
         if pin := definition.package_of(step):
             self._check_package(pin, f"nodes[{step.index}].type", workers)
-            if connection and (own := definition.parameters_of(step)) is not None:
-                self._check_connection(
-                    connection, own[1].connection, f"{definition.fields_of(step)[1]}.connection"
-                )
         elif step.type == "http":
             self._check_workers(workers, lambda capabilities: self._http_findings(step, capabilities))
         elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
@@ -265,6 +261,10 @@ class ObstacleChecker:
             self._check_module(str(data.get("step")), f"{path}.step", all_workers)
         elif step.overrides_builtin or step.type not in (SHAPES if level == 2 else LEVEL1):
             self._check_module(step.type, f"nodes[{step.index}].type", all_workers if level == 2 else workers)
+        if connection and (own := definition.parameters_of(step)) is not None:
+            self._check_connection(
+                connection, own[1].connection, f"{definition.fields_of(step)[1]}.connection"
+            )
         for name in sorted(getattr(step.data, "secrets", ())):
             self._check_secret(
                 name, locate_name(ValidationFinding(path, "", ""), data, f"secrets.{name}"), workers
