@@ -445,7 +445,7 @@ class RunnerRuntime:
         usage = Usage(
             wall_us,
             cpu_us,
-            peak_memory_bytes() if is_measured else 0,
+            peak_memory_bytes() if wall_us > MEMORY_MEASURED_FROM_US else 0,
             task_input_size(attempt.task),
             full_size(outcome.outputs.values()),
             attempt.calls,
