@@ -357,6 +357,7 @@ class Leader:
         self.recovery.clear()
         self.reports.requeues.clear()
         self.reports.problems.clear()
+        self.reports.early_turns.clear()
         self.breakers.clear()
         self.dispatcher.clear()
         self.hedging.clear()

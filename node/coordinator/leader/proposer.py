@@ -140,6 +140,7 @@ class Proposer:
         self._big: deque[InboxItem] = deque()  # Commands that are larger than one entry.
         self._inbox_bytes = 0
         self._failed: list[InboxItem] = []  # Internal commands of a failed batch, to be retried soon.
+        self._delayed: dict[AttemptKey, InboxItem] = {}  # Results that wait for an early turn, by its key.
         self._sent: dict[int, list[InboxItem]] = {}  # The items of each batch in flight, by token.
         # Batches that span several entries. The first is being sent.
         self._parts: deque[_MultipartSender] = deque()
@@ -182,6 +183,7 @@ class Proposer:
         self._inbox.clear()
         self._big.clear()
         self._failed.clear()
+        self._delayed.clear()
         self._inbox_bytes = 0
         self._parts.clear()
         self._waits_for_gap = False  # A leadership change cancels its timer.
@@ -194,7 +196,7 @@ class Proposer:
     @property
     def commands_pending(self) -> int:
         """The number of commands that are not applied yet."""
-        return self.inbox_commands + sum(map(len, self._sent.values()))
+        return self.inbox_commands + len(self._delayed) + sum(map(len, self._sent.values()))
 
     @property
     def inbox_bytes(self) -> int:
@@ -242,6 +244,19 @@ class Proposer:
             self._inbox.append(item)
         if not self._pump_scheduled:
             self.schedule()
+
+    def delay(self, key: AttemptKey, report: c.Completed, size: int, receipt: CommitReceipt | None) -> None:
+        """Accept a report that is pending like any other, but is proposed only after `release`."""
+        self._delayed[key] = InboxItem(report, size, receipt=receipt)
+        if receipt is not None:
+            receipt.add()
+
+    def release(self, key: AttemptKey) -> None:
+        """Queue a delayed report for the next batch."""
+        item = self._delayed.pop(key)
+        self.submit(item.command, size=item.size, receipt=item.receipt)
+        if item.receipt is not None:
+            item.receipt.settle()
 
     def schedule(self) -> None:
         """Propose the pending commands in the next iteration of the event loop."""
@@ -457,10 +472,13 @@ class Proposer:
             (self._big if item.size > self._settings.entry_bytes_max else self._inbox).append(item)
         self.schedule()
 
+    def _unapplied(self) -> Iterable[Iterable[InboxItem]]:
+        return self._inbox, self._big, self._failed, self._delayed.values(), *self._sent.values()
+
     def pending_outcomes(self) -> set[AttemptKey]:
         """Return the attempts whose outcome is submitted but not applied yet."""
         keys: set[AttemptKey] = set()
-        for items in (self._inbox, self._big, self._failed, *self._sent.values()):
+        for items in self._unapplied():
             for item in items:
                 command = item.command
                 if isinstance(command, c.Completed | c.Lost | c.Withdrawn | c.AttemptWithheld):
@@ -473,7 +491,7 @@ class Proposer:
         """Return the attempts that may have run, and whose result or loss is submitted but not applied yet."""
         return {
             (command.id, command.segment, command.path, command.attempt)
-            for items in (self._inbox, self._big, self._failed, *self._sent.values())
+            for items in self._unapplied()
             for item in items
             if isinstance(command := item.command, c.Completed | c.Lost)
         }
@@ -482,7 +500,7 @@ class Proposer:
         """Return the attempts with a pending result or loss that may have run on one of the nodes."""
         return {
             (command.id, command.segment, command.path, command.attempt)
-            for items in (self._inbox, self._big, self._failed, *self._sent.values())
+            for items in self._unapplied()
             for item in items
             if isinstance(command := item.command, c.Completed | c.Lost)
             and (command.node is None or command.node in nodes)

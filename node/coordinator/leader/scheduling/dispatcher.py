@@ -159,6 +159,32 @@ class Dispatcher:
         if len(self._scheduler):
             self.schedule()
 
+    def may_skip_queue(self, ready: ReadyAttempt, worker: Worker) -> bool:
+        """Return whether an attempt without side effects may go to this worker, because nothing would delay it."""
+        x, program, segment, state = (
+            ready.execution,
+            ready.program,
+            ready.attempt.segment,
+            self._replica.state,
+        )
+        queue = program.queues[segment]
+        return not (
+            x.paused is not None
+            or x.is_migrating
+            or x.trace
+            or program.slots[segment]
+            or program.rates[segment]
+            or program.resources[segment]
+            or not worker.capacity
+            or not worker.accepts(queue)
+            or queue in self._scheduler.paused_queues
+            or self._share
+            or self._scheduler.quotas.limits
+            or self.withholds
+            or self._placement.observes_tasks
+            or any(state.more[decorator.table] for decorator in state.extensions[TaskDecorator])
+        )
+
     def _start_delay(self, ready: ReadyAttempt) -> bool:
         """Start the attempt's timer if it is a constant delay, and return whether it is one."""
         report = delay_report(self._replica.state, ready)

@@ -1,6 +1,7 @@
 """The leader's communication with workers: sessions, leases, tasks, heartbeats and reports.
 
 Start with remote_workers.py. takeover.py covers a change of leader, and reports.py turns outcomes into commands.
+early_turns.py lets one commit carry a call's result and the next turn of its workflow function.
 
 remote_workers.py admits workers and declares them lost. It builds on:
 

@@ -22,6 +22,7 @@ from node.coordinator.leader.scheduling.placement import (
 from node.coordinator.leader.scheduling.ready_attempts import should_run
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.leader.workers.early_turns import EarlyTurns
 from node.coordinator.leader.workers.failure_result import failure_result
 from node.coordinator.leader.workers.input_hashes import InputHasher
 from node.coordinator.leader.workers.task_builder import TaskDecorator
@@ -84,6 +85,7 @@ class ReportHandler:
         self.stopped_by_target: set[AttemptKey] = set()
         """The attempts of moved tenants that their new partition has asked to end."""
         self.input_hashes: Final = InputHasher()
+        self.early_turns: Final = EarlyTurns(replica, leadership, proposer, scheduler, dispatcher)
 
     def handle_outcomes(
         self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: CommitReceipt | None = None
@@ -96,6 +98,9 @@ class ReportHandler:
         charged = self._assignments.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
+            if outcome.attempt < 0:
+                self._propose_early_turn(key, outcome, worker, now, time)
+                continue
             in_flight = (
                 len(worker.running) - len(worker.holding) - worker.occupancy.extra
                 if worker is not None
@@ -145,8 +150,32 @@ class ReportHandler:
                 if worker is not None and key in worker.occupancy.queued:  # A recall is not a failed start.
                     self.requeues.pop(key, None)
                 self.handle_loss(key, ready, outcome.lost, details, receipt, node=node, held_us=lost_us)
+        self.early_turns.send()
         if len(self._scheduler):
             self._dispatcher.schedule()
+
+    def _propose_early_turn(
+        self, key: AttemptKey, outcome: TaskOutcome, worker: Worker | None, now: float, time: float
+    ) -> None:
+        """Propose an early turn after the result that it has received. If it has failed, a normal turn follows."""
+        pending, encoded = self.early_turns.end(key), outcome.result
+        if pending is None or worker is None or not encoded or len(encoded) > self._settings.value_bytes_max:
+            return
+        try:
+            result = _decode_result(encoded)
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            return
+        if result.error is not None or result.wait is not None or result.problems:
+            return
+        ready, event, sent_at = pending
+        result, held_us = self._account_usage(
+            result, ready, worker, now - sent_at, time, None, is_io=outcome.is_io
+        )
+        turn = c.EarlyTurn(*key[:3], ready.number, result, worker.id, held_us, event.call, event.at)
+        self._submit(turn, size=len(encoded))
+        self._dispatcher.metrics.record_result(
+            ready.program, key[1], None, result.usage and result.usage.wall_us / 1e6
+        )
 
     def count_lost(self, worker: Worker | None, key: AttemptKey, entry: LaneEntry | None = None) -> int:
         """Account for a lost attempt that is still assigned to the worker, and return the microseconds it occupied.
@@ -263,7 +292,10 @@ class ReportHandler:
         if self._placement.observes_tasks and ready is not None and worker is not None:
             idle_s = time - ready.attempt.since - duration_s(result)
             result = self._placement.metered(result, ready, worker, idle_s)
-        self._submit(c.Completed(*key, result, heartbeat, node, held_us), size=size, receipt=receipt)
+        report = c.Completed(*key, result, heartbeat, node, held_us)
+        is_call = ready is not None and ready.execution.calls is not None and first is None
+        if not (is_call and ready and self.early_turns.start(ready, report, time, size, receipt)):
+            self._submit(report, size=size, receipt=receipt)
         if first is not None:
             first.settle()
         ran_s = duration_s(result) if result.timings else None

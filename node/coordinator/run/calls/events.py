@@ -11,14 +11,14 @@ from node.coordinator.run.lifecycle.activation import make_ready
 from node.coordinator.run.lifecycle.termination import end_execution
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, CallEvent, CallHistory, EventKind
-from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Stage
+from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import partial_body_bytes
 from node.coordinator.state.state import State
 from node.language import codec
-from node.language.messages import StepError
+from node.language.messages import SegmentResult, StepError
 from node.language.v2.steps.control import error_value
-from node.values.references import full_size
+from node.values.references import REFERENCE_MARKER, full_size
 
 # Changing either value changes a rule of `apply`.
 _JOURNAL_ENTRIES_PER_CALL: Final = 8
@@ -55,6 +55,34 @@ def call_ended(
         fail_for_history(t, x, program, history, call.location)
     elif attempt.stage == Stage.LOOP:
         continue_function(t, x, program, history, attempt)
+
+
+def expected_event(
+    x: Execution, program: Program, scope: Scope, result: SegmentResult, at: float
+) -> CallEvent | None:
+    """Return the event that a call's result will cause, if it is likely to be the only one of the next turn.
+
+    Results with classified or offloaded values have none, because their keys and payloads depend on the commit.
+    """
+    history, attempt = x.calls, x.attempts.get(program.function_segment)
+    if history is None or attempt is None or x.active != 1 or scope.body != program.call_body:
+        return None
+    value = program.body_result(scope.body, result.outputs)
+    if (
+        value is None
+        or result.error is not None
+        or result.wait is not None
+        or result.marked is not None
+        or x.key_rows is not None
+        or REFERENCE_MARKER in value
+        or attempt.stage != Stage.LOOP
+        or history.session is None
+        or history.outcome
+        or at - attempt.since > _SESSION_IDLE_S
+        or not program.restarts.isdisjoint(scope.attempts)
+    ):
+        return None
+    return CallEvent(int(EventKind.RESULT), scope.path[0], at, value)
 
 
 def _failure_value(step: str, error: StepError, scope: LoopBody) -> bytes:

@@ -32,6 +32,7 @@ from node.coordinator.run.retries.failures import lose_attempt
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
+from node.coordinator.state.executions.call_history import EventKind
 from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
 from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Gate, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
@@ -65,6 +66,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
     heartbeat: bytes | None = None  # the last heartbeat's details, for a retry
     node: str | None = None  # the node that ran it; from feature level 13 on
     held_us: UsageAmount = 0  # see `AttemptOccupancy`; from feature level 14 on
+    event_at: float | None = None  # the time of a call's result for an `EarlyTurn`; from feature level 21 on
 
     def apply(self, t: Transition) -> CommandResponse:
         result = self.result
@@ -92,11 +94,42 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
                 or x.rules != t.state.rules().mark
             ):
                 t.recorder.record_report()
+        events = [] if self.event_at is None or x.calls is None else x.calls.events
+        count = len(events)
         apply_result(t, x, program, scope, attempt, result, self.held_us)
+        if self.event_at is not None and len(events) > count:
+            events[count] = replace(events[count], at=self.event_at)
         if t.recorder.reporting is not None:
             t.recorder.reporting = None
             x.told += 1
         return None
+
+
+class EarlyTurn(_AttemptCommand, frozen=True, tag=695, gc=False):
+    """Apply a turn that ran before the result of `call` was committed. That result is the preceding command.
+
+    It is ignored unless the function's next turn would have had the same input. A recording stores it as `Completed`.
+    """
+
+    feature_level = LEVEL_0_24
+    result: SegmentResult
+    node: str
+    held_us: UsageAmount
+    call: int
+    event_at: float
+
+    def apply(self, t: Transition) -> CommandResponse:
+        x = t.state.executions.get(self.id)
+        history = None if x is None else x.calls
+        if history is None or history.session is None or len(history.events) != history.received + 1:
+            return None
+        event = history.events[-1]
+        if (event.kind, event.call, event.at) != (EventKind.RESULT, self.call, self.event_at):
+            return None
+        report = Completed(
+            self.id, self.segment, (), self.attempt, self.result, None, self.node, self.held_us
+        )
+        return report.apply(t)
 
 
 class Lost(_AttemptCommand, frozen=True, tag=3):

@@ -98,8 +98,11 @@ class CallHistory(Struct, array_like=True):
         if self.session is not None:
             yield self.session
 
-    def turn_input(self) -> bytes:
-        """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay."""
+    def turn_input(self, *expected: CallEvent) -> bytes:
+        """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay.
+
+        `expected` are events that are not committed yet.
+        """
         first, calls, retried = max(self.received, 0), [], []
         if self.session is None:
             first, retried = 0, [number for number, call in enumerate(self.calls) if call.is_retried]
@@ -113,7 +116,7 @@ class CallHistory(Struct, array_like=True):
             ]
         events = [
             b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value
-            for each in self.events[first:]
+            for each in (*self.events[first:], *expected)
         ]
         later = (self.python, *retried) if self.python or retried else ()  # 0.23.0 accepts only four facts.
         facts = _encode((self.seed, self.started_at, self.received, self.outcome, *later))

@@ -402,7 +402,8 @@ class ReplayDriver:
             if key[1] == context.definition.program.function_segment and not replayed.is_interrupted:
                 assert self.x.calls is not None
                 replayed.result = run_turn(context, replayed, self.x.calls)
-            self.apply_command(c.Completed(*key, replayed.result, heartbeat, node, held_us))
+            event_at = getattr(move, "event_at", None) if self._is_on_time else None
+            self.apply_command(c.Completed(*key, replayed.result, heartbeat, node, held_us, event_at))
             if replayed.result.wait is not None:
                 self._note_wait(context.place_of(key[1], key[2]), replayed.result.wait.name or "")
 

@@ -1,0 +1,132 @@
+"""Runs the next turn of a workflow function before the result that it receives is committed.
+
+The result waits for the turn, so that one commit carries the result and the function's next calls. A turn has no side
+effects, and its calls start only after that commit. `EarlyTurn` drops the turn if anything else has reached the
+function in the meantime. See docs/internals/adr/0067-code-workflows.md.
+
+Workers run an early turn like any other task. Its attempt number is negative, so that no leader mistakes its outcome
+for that of the real attempt. The scheduler does not know it, because it takes the place of the call that has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.leader.leadership import Leadership
+from node.coordinator.leader.proposer import CommitReceipt, Proposer
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.scheduling.ready_attempts import is_current
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.replica import Replica
+from node.coordinator.run import commands as c
+from node.coordinator.run.calls.events import expected_event
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.call_history import CallEvent
+from node.coordinator.state.executions.execution import AttemptKey
+from node.errors import ThaiyyalError
+from node.feature_levels import LEVEL_0_24
+from node.worker.messages import TaskFrame
+
+WAIT_S: Final = 0.25
+"""The longest time for which a result waits for its turn. It is then committed alone, and the function replays."""
+PAUSE_S: Final = 30.0
+"""The time for which a definition has no early turns after one has taken too long. This limits the replays."""
+
+
+class PendingTurn(NamedTuple):
+    """An early turn at a worker. `ready` is the function's attempt, and `event` is what the turn receives."""
+
+    ready: ReadyAttempt
+    event: CallEvent
+    sent_at: float
+
+
+class EarlyTurns:
+    """Sends early turns to workers, and delays the commit of the results that they receive."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        leadership: Leadership,
+        proposer: Proposer,
+        scheduler: Scheduler,
+        dispatcher: Dispatcher,
+    ) -> None:
+        self._replica = replica
+        self._leadership = leadership
+        self._proposer = proposer
+        self._scheduler = scheduler
+        self._dispatcher = dispatcher
+        self._loop = asyncio.get_running_loop()
+        self._pending: dict[AttemptKey, PendingTurn] = {}  # oldest first
+        self._unsent: defaultdict[Worker, list[TaskFrame]] = defaultdict(list)
+        self._paused_plans: set[bytes] = set()
+        self._will_expire = False
+
+    def clear(self) -> None:
+        """Forget all turns after a leadership change. Workers send the unacknowledged results again."""
+        self._pending.clear()
+        self._unsent.clear()
+        self._paused_plans.clear()
+        self._will_expire = False
+
+    def start(
+        self, call: ReadyAttempt, report: c.Completed, time: float, size: int, receipt: CommitReceipt | None
+    ) -> bool:
+        """Take over the report of a call, if its function can have an early turn. Call `send` afterwards."""
+        x, program, state = call.execution, call.program, self._replica.state
+        event = expected_event(x, program, call.scope, report.result, time)
+        if event is None or state.level < LEVEL_0_24 or not is_current(call) or x.plan in self._paused_plans:
+            return False
+        attempt = x.attempts[program.function_segment]
+        ready = ReadyAttempt(x, x, attempt, attempt.number, program)
+        worker = self._scheduler.workers.get(attempt.node or "")  # It has the suspended function.
+        key = (x.id, attempt.segment, (), -1 - int(time * 1e6))
+        if worker is None or key in self._pending or not self._dispatcher.may_skip_queue(ready, worker):
+            return False
+        assert x.calls is not None
+        frame = self._dispatcher.frame(ready, time)
+        task = replace(frame.task, attempt=key[3], resume=x.calls.turn_input(event))
+        self._unsent[worker].append(replace(frame, task=task))
+        self._pending[key] = PendingTurn(ready, event, self._loop.time())
+        self._proposer.delay(key, replace(report, event_at=time), size, receipt)
+        self._dispatcher.metrics.record_dispatch(program, attempt, 0.0)
+        return True
+
+    def send(self) -> None:
+        """Send the turns that `start` has prepared."""
+        while self._unsent:
+            worker, frames = self._unsent.popitem()
+            try:
+                worker.sink.submit(frames)
+            except ThaiyyalError:
+                for task in [frame.task for frame in frames]:
+                    self.end((task.execution_id, task.segment, task.path, task.attempt))
+        if self._pending and not self._will_expire:
+            self._will_expire = True
+            waited_s = self._loop.time() - next(iter(self._pending.values())).sent_at
+            self._leadership.later(max(WAIT_S - waited_s, 0.0), self._expire)
+
+    def end(self, key: AttemptKey) -> PendingTurn | None:
+        """Propose the result that waits for a turn, and return the turn. Return None if nothing waits for it."""
+        pending = self._pending.pop(key, None)
+        if pending is not None:
+            self._proposer.release(key)
+        return pending
+
+    def _expire(self) -> None:
+        self._will_expire, now = False, self._loop.time()
+        for key, pending in list(self._pending.items()):
+            if now - pending.sent_at >= WAIT_S * 0.9:  # A timer can fire slightly early.
+                self.end(key)
+                plan = pending.ready.execution.plan
+                if plan not in self._paused_plans:
+                    self._paused_plans.add(plan)
+                    self._leadership.later(PAUSE_S, partial(self._paused_plans.discard, plan))
+        self.send()
