@@ -162,7 +162,7 @@ class RunnerRuntime:
             run_call(segments.services, call_through_node, step, request), self._background.running_loop()
         )
         if package is not None:
-            package.attach(outbox, self._background)
+            package.attach(outbox, self._background, exit_with_children)
 
     def _new_event_loop(self) -> asyncio.AbstractEventLoop:
         loop = SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop()

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import contextvars
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -128,6 +128,13 @@ async def use_connection(shared: SharedConnection | None) -> AsyncIterator[Conne
         raise
     finally:
         shared.check_in(instance, failed)
+
+
+async def close_all(connections: Iterable[SharedConnection]) -> None:
+    """Close the connections that are not in use, and wait for those that are already closing."""
+    for shared in connections:
+        shared.release()
+    await asyncio.gather(*closing_tasks, return_exceptions=True)
 
 
 async def _close(instance: ConnectionInstance) -> None:

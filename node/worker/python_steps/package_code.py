@@ -37,7 +37,7 @@ from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
 from thaiyyal.host.loading import load_package
-from thaiyyal.host.shared_connections import ConnectionInstance, SharedConnection
+from thaiyyal.host.shared_connections import ConnectionInstance, SharedConnection, close_all
 from thaiyyal.workflows import declarations
 from thaiyyal.workflows.function_run import FunctionRun, Log
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
@@ -65,9 +65,9 @@ class PackageCode:
         self._connections: dict[int, SharedConnection] = {}  # owned by the reader thread
         self._sweep: asyncio.TimerHandle | None = None
 
-    def attach(self, outbox: RunnerOutbox, background: BackgroundLoop) -> None:
-        """Connect the package to its runner, after any fork."""
-        self._outbox, self._background = outbox, background
+    def attach(self, outbox: RunnerOutbox, background: BackgroundLoop, end: Callable[[int], None]) -> None:
+        """Connect the package to its runner, after any fork. `end` exits the process."""
+        self._outbox, self._background, self._exit = outbox, background, end
 
     def step_types_of(self, package: PackageDescription) -> Mapping[str, StepType]:
         """Return the step types of a package in a plan. Only those of this package can run here."""
@@ -171,6 +171,10 @@ class PackageCode:
             self._connections[frame.number] = SharedConnection(
                 self._send_frame, frame.number, *unpack(frame.body)
             )
+        elif frame.kind == wire.RELEASE and not frame.number:  # The runner is no longer needed.
+            closing = close_all(list(self._connections.values()))
+            done = asyncio.run_coroutine_threadsafe(closing, self._background.running_loop())
+            done.add_done_callback(lambda _: self._exit(0))
         elif frame.kind == wire.RELEASE:
             shared = self._connections.pop(frame.number)
             if self._background.loop is not None:

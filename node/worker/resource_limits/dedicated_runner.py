@@ -48,7 +48,7 @@ class DedicatedRunner:
     def end(self) -> None:
         """Kill the runner and all processes that its step started."""
         self.runner.is_retired = True
-        self._process.kill()
+        self._process.retire(is_idle=not self.runner.tasks)
 
     def _on_start_timeout(self, timeout_s: float) -> None:
         self._start_error = f"it was not ready after {timeout_s:g} s"

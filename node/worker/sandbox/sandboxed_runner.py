@@ -146,7 +146,7 @@ class SandboxedRunner:
     def end(self) -> None:
         """Kill the runner and all processes that its steps started."""
         self.runner.is_retired = True
-        self._process.kill()
+        self._process.retire(is_idle=not self.runner.tasks)
 
     def report_folder_access(self, session: AccessSession) -> None:
         """Report the attempt's writable directories, which are mounted at startup and never requested."""

@@ -16,9 +16,10 @@ from node.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.helper_process import module_command
 from node.language.packages.descriptions import PackageDescription
 from node.values.encryption import TenantKeys
-from node.worker.messages import FromRunner, RunnerSettings, ToForget, ToPlan
+from node.worker.messages import FromRunner, RunnerSettings, ToConnection, ToForget, ToPlan
 from node.worker.shared_page import SharedPage, create_page
 from node.worker.supervision.child_process import ChildProcess, LaunchSpec, StartedChild, start_child
+from thaiyyal.host import wire
 
 if TYPE_CHECKING:
     from node.worker.hosts.connection_table import ConnectionTable
@@ -52,6 +53,7 @@ class RunnerProcess(ChildProcess):
     ) -> None:
         self._events = events
         self._splitter = FrameSplitter(settings.frame_bytes_max)
+        self._stop_grace_s = settings.stop_grace_s
         self.page = page
         # hash -> bytes of JSON, least recently used first
         self.plans: OrderedDict[bytes, int] = OrderedDict()
@@ -88,6 +90,14 @@ class RunnerProcess(ChildProcess):
         process = cls(child, page, settings, events)
         process.send(encode_frame(settings))
         return process
+
+    def retire(self, *, is_idle: bool) -> None:
+        """End the process. An idle one first gets a grace period to close its connections."""
+        if is_idle and self.connections is not None:
+            self.send(encode_frame(ToConnection(wire.RELEASE, 0, b"")))
+            self._loop.call_later(self._stop_grace_s, self.kill)
+        else:
+            self.kill()
 
     def frames_for_plan(
         self, plan_hash: bytes, definition: bytes, packages: tuple[PackageDescription, ...] = ()

@@ -102,8 +102,8 @@ class RunnerSupervisor:
         self.is_closing = True
         if self._retry is not None:
             self._retry.cancel()
-        for process in self._by_process:
-            process.kill()
+        for process, runner in self._by_process.items():
+            process.retire(is_idle=not runner.tasks)
         self._reconcile()
 
     async def close(self) -> None:
@@ -137,7 +137,7 @@ class RunnerSupervisor:
             kept[runner.is_io] += not runner.is_leaving
             if runner.is_leaving and not runner.tasks and not runner.pending_plans:
                 runner.is_retired = True
-                runner.process.kill()
+                runner.process.retire(is_idle=True)
         missing = 0 if self.is_closing else sum(self.counts.values()) - sum(kept.values())
         if missing and self._retry is None:
             try:
