@@ -14,7 +14,15 @@ from typing import Any
 
 import msgspec
 
+from node.worker.python_steps.user_steps import current_attempt
 from thaiyyal import File, StepContext, StepFailed, step_type
+
+
+def _note_pid(file: str) -> None:
+    """Create a file that has the ID of this process from the moment that it exists."""
+    part = Path(f"{file}.{os.getpid()}")
+    part.write_text(str(os.getpid()))
+    part.rename(file)
 
 
 @step_type("plus_one", effect="pure")
@@ -56,14 +64,14 @@ async def sleep_awaiting(_: Any = None, *, seconds: float) -> float:
 @step_type("touch_and_await")
 async def touch_and_await(_: Any = None, *, file: str) -> None:
     """Makes a file, then waits for ever; cancellation ends it."""
-    Path(file).touch()
+    _note_pid(file)
     await asyncio.Event().wait()
 
 
 @step_type("touch_and_call_off")
 async def touch_and_call_off(_: Any = None, *, file: str) -> None:
     """Makes a file, then waits for ever; cancelled, it says itself how it has ended."""
-    Path(file).touch()
+    _note_pid(file)
     try:
         await asyncio.Event().wait()
     except asyncio.CancelledError:
@@ -73,7 +81,7 @@ async def touch_and_call_off(_: Any = None, *, file: str) -> None:
 @step_type("touch_and_spin")
 def touch_and_spin(_: Any = None, *, file: str) -> None:
     """Makes a file, then computes for ever and lets nothing end it."""
-    Path(file).touch()
+    _note_pid(file)
     while True:
         pass
 
@@ -81,7 +89,7 @@ def touch_and_spin(_: Any = None, *, file: str) -> None:
 @step_type("touch_and_obey")
 def touch_and_obey(_: Any = None, *, file: str, ctx: StepContext) -> str:
     """Makes a file, then computes until it is cancelled."""
-    Path(file).touch()
+    _note_pid(file)
     while not ctx.cancelled:
         time.sleep(0.001)
     return "stopped early"
@@ -89,7 +97,7 @@ def touch_and_obey(_: Any = None, *, file: str, ctx: StepContext) -> str:
 
 @step_type("touch_and_ignore_cancel")
 async def touch_and_ignore_cancel(_: Any = None, *, file: str) -> None:
-    Path(file).touch()
+    _note_pid(file)
     while True:
         try:
             await asyncio.Event().wait()
@@ -100,7 +108,7 @@ async def touch_and_ignore_cancel(_: Any = None, *, file: str) -> None:
 @step_type("block_loop")
 async def block_loop(_: Any = None, *, file: str) -> None:
     """An async step that forgets to await."""
-    Path(file).touch()
+    _note_pid(file)
     while True:
         pass
 
@@ -238,5 +246,5 @@ def send_garbage(_: Any = None, *, what: str, ctx: StepContext) -> None:
     else:
         body = msgspec.msgpack.encode([3, [[int(ctx.idempotency_key), b"\xc1", 0]]])
         frame = len(body).to_bytes(4, "little") + body
-    os.write(int(sys.argv[2]), frame)
+    current_attempt.get()._outbox._socket.sendall(frame)
     time.sleep(1000)

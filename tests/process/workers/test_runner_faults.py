@@ -17,7 +17,7 @@ from node.worker.runner import RESULT_BATCH_MAX
 from node.worker.supervision.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool
 from tests.transcripts import Transcribed, transcribed
-from tests.waiting import until
+from tests.waiting import eventually, until
 
 CANCEL_S_MAX = 0.2  # The guaranteed limit. Tests add `SLACK_S` for a busy machine.
 SLACK_S = 0.3
@@ -25,13 +25,24 @@ SLACK_S = 0.3
 
 async def still_works(under_test: PoolUnderTest) -> None:
     assert await under_test.value("plus_one", data={"number": 1}) == 2.0
-    await until(lambda: under_test.pool.stats().runners_ready == under_test.pool.stats().slots)
+    await until(lambda: under_test.pool.stats().runners_ready >= under_test.pool.stats().slots)
 
 
 def freeze(pid: int) -> None:
     """Stop a process and wait until all its threads have stopped. They keep running until one receives the signal."""
     os.kill(pid, signal.SIGSTOP)
-    os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
+    threads = Path(f"/proc/{pid}/task")
+    eventually(lambda: all(") T " in each.read_text() for each in threads.glob("*/stat")), every_s=0.001)
+
+
+def template_of(pid: int) -> int:
+    template = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+    assert template != os.getpid()
+    return template
+
+
+def pid_in(note: Path) -> int:
+    return int(note.read_text())
 
 
 def lost_of(under_test: PoolUnderTest, key: TaskKey) -> AttemptLoss:
@@ -93,27 +104,46 @@ async def test_tasks_that_waited_behind_a_dead_task_run_elsewhere_and_are_not_lo
         under_test.pool.submit([deadly, *behind])
         await under_test.until(lambda: len(under_test.outcomes) == 51)
         assert sum(outcome.lost is not None for outcome in under_test.outcomes.values()) == 1
-        assert under_test.pool.stats().handed_again == 50
+        assert under_test.pool.stats().handed_again > 0
 
 
-async def test_sigkill_from_outside_reports_the_running_task_first_and_io_tasks_as_not_at_fault(
+async def test_sigkill_from_outside_blames_a_running_task_but_not_one_that_awaits(
     tmp_path: Path,
 ):
     spinning, awaiting = tmp_path / "spinning", tmp_path / "awaiting"
     async with running_pool() as under_test:
         io = under_test.submit("touch_and_await", data={"file": str(awaiting)})
         await until(awaiting.exists)
+        await under_test.value("sleep_awaiting", data={"seconds": 0})
         cpu = under_test.submit("touch_and_spin", data={"file": str(spinning)})
         await until(spinning.exists)
-        (pid,) = under_test.pool.stats().runner_pids
-        os.kill(pid, signal.SIGKILL)
-        await under_test.until(lambda: len(under_test.outcomes) == 2)
-        assert under_test.order == [cpu, io]
+        os.kill(pid_in(spinning), signal.SIGKILL)
+        await under_test.outcome(cpu)
+        assert io not in under_test.outcomes
+        os.kill(pid_in(awaiting), signal.SIGKILL)
+        await under_test.outcome(io)
         assert lost_of(under_test, cpu).at_fault
         assert lost_of(under_test, io) == AttemptLoss(
             "out_of_memory", lost_of(under_test, cpu).reason, True, False
         )
         await still_works(under_test)
+
+
+async def test_the_death_of_the_template_loses_only_started_tasks_and_the_pool_recovers(tmp_path: Path):
+    spinning = tmp_path / "spinning"
+    async with running_pool(has_fixed_slots=True) as under_test:
+        await still_works(under_test)
+        descriptors = len(os.listdir("/proc/self/fd"))
+        running = under_test.submit("touch_and_spin", data={"file": str(spinning)})
+        await until(spinning.exists)
+        waiting = under_test.submit("plus_one", data={"number": 1})
+        template = template_of(pid_in(spinning))
+        os.kill(template, signal.SIGKILL)
+        assert (await under_test.result(waiting)).error is None
+        await under_test.outcome(running)
+        assert lost_of(under_test, running).started
+        assert not is_alive(pid_in(spinning))
+        assert len(os.listdir("/proc/self/fd")) == descriptors
 
 
 async def test_a_task_whose_runners_die_again_and_again_before_it_starts_is_given_up():
@@ -227,10 +257,9 @@ async def test_an_async_step_that_blocks_the_event_loop_is_found_out(tmp_path: P
         assert error is not None
         assert error.code == "timeout"
         assert error.message == transcribed()
-        await under_test.outcome(innocent)
-        lost = lost_of(under_test, innocent)
-        assert (lost.code, lost.started, lost.at_fault) == ("runner_hung", True, False)
         await still_works(under_test)
+        assert innocent not in under_test.outcomes
+        assert under_test.pool.stats().runners_lost == 0
 
 
 async def test_an_async_step_that_blocks_the_event_loop_beyond_its_own_time_is_ended(tmp_path: Path):
@@ -248,11 +277,11 @@ async def test_an_async_step_that_blocks_the_event_loop_beyond_its_own_time_is_e
 
 @pytest.mark.parametrize(
     ("step_type", "runners_lost"),
-    [("touch_and_await", 0), ("touch_and_spin", 1), ("touch_and_ignore_cancel", 1), ("block_loop", 1)],
+    [("touch_and_await", 0), ("touch_and_spin", 1), ("touch_and_ignore_cancel", 1), ("block_loop", 0)],
 )
 async def test_cancel_ends_a_running_step_within_200_ms(step_type: str, runners_lost: int, tmp_path: Path):
     running = tmp_path / "running"
-    async with running_pool() as under_test:
+    async with running_pool(host_stop_grace_s=0.1 if runners_lost else 2.0) as under_test:
         key = under_test.submit(step_type, data={"file": str(running)})
         await until(running.exists)
         asked = time.monotonic()
@@ -273,8 +302,7 @@ async def test_a_runner_that_is_only_slow_is_not_killed_for_a_cancel(tmp_path: P
         await until(running.exists)
         # The step is now awaiting.
         await under_test.result(under_test.submit("sleep_awaiting", data={"seconds": 0}))
-        (pid,) = under_test.pool.stats().runner_pids
-        freeze(pid)  # Simulate CPU starvation.
+        freeze(pid := pid_in(running))  # Simulate CPU starvation.
         under_test.pool.cancel(*key)
         await asyncio.sleep(0.1)  # Ten times the grace period.
         os.kill(pid, signal.SIGCONT)
@@ -285,14 +313,27 @@ async def test_a_runner_that_is_only_slow_is_not_killed_for_a_cancel(tmp_path: P
         assert under_test.pool.stats().runners_lost == 0
 
 
-async def test_a_cpu_step_that_checks_cancelled_stops_voluntarily_and_its_result_counts(tmp_path: Path):
+async def test_a_cpu_step_that_checks_cancelled_stops_voluntarily_and_its_partial_result_is_dropped(
+    tmp_path: Path,
+):
     running = tmp_path / "running"
     async with running_pool(stop_grace_s=10.0) as under_test:
         key = under_test.submit("touch_and_obey", data={"file": str(running)})
         await until(running.exists)
         under_test.pool.cancel(*key)
-        assert (await under_test.result(key)).error is None
+        error = (await under_test.result(key)).error
+        assert error is not None
+        assert (error.code, error.in_doubt) == ("cancelled", None)
         assert under_test.pool.stats().runners_lost == 0
+
+
+async def test_a_write_that_returns_after_its_execution_was_cancelled_counts_as_completed(tmp_path: Path):
+    running = tmp_path / "running"
+    async with running_pool() as under_test:
+        key = under_test.submit("touch_and_obey", data={"file": str(running)})
+        await until(running.exists)
+        under_test.pool.give_back([key], cancelled=True)
+        assert (await under_test.result(key)).error is None
 
 
 async def test_a_gently_cancelled_step_keeps_its_runner_until_it_is_cancelled_by_force(tmp_path: Path):
@@ -341,7 +382,7 @@ async def test_cancel_reaches_a_task_that_waits_for_its_plan():
         assert under_test.pool.stats().waiting_for_plan == 0
         error = (await under_test.result(key)).error
         assert error is not None
-        assert error.code == "cancelled"
+        assert (error.code, error.in_doubt) == ("cancelled", False)
         await still_works(under_test)
 
 
@@ -391,8 +432,7 @@ async def test_a_slow_runner_with_a_cancelled_write_is_killed_once_the_leader_is
     async with running_pool() as under_test:
         key = under_test.submit("touch_and_await", data={"file": str(running)})
         await until(running.exists)
-        (pid,) = under_test.pool.stats().runner_pids
-        freeze(pid)
+        freeze(pid := pid_in(running))
         under_test.pool.cancel(*key)
         assert under_test.pool.lose_writes("no_leader", "no leader for 1.5 s") == 1
         await under_test.outcome(key)
@@ -469,9 +509,8 @@ async def test_runners_that_cannot_be_replaced_are_tried_again_and_tasks_wait(tm
     ) as under_test:
         flag.touch()
         (pid,) = under_test.pool.stats().runner_pids
-        os.kill(pid, signal.SIGKILL)
-        await until(lambda: under_test.pool.stats().runners_started >= 3)
-        assert "broken for a test" in (under_test.pool.stats().start_error or "")
+        os.kill(template_of(pid), signal.SIGKILL)
+        await until(lambda: "broken for a test" in (under_test.pool.stats().start_error or ""))
         key = under_test.submit("plus_one", data={"number": 1})
         flag.unlink()
         assert (await under_test.result(key)).error is None

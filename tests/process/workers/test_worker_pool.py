@@ -28,7 +28,7 @@ async def test_a_custom_step_gets_its_data_and_returns_its_result():
 
 
 async def test_a_thousand_tasks_are_spread_over_all_runners_and_each_has_one_outcome():
-    async with running_pool(slots=2) as under_test:
+    async with running_pool(slots=2, has_fixed_slots=True) as under_test:
         frames = [under_test.frame("pid_of_runner", data={"seconds": 0.001}) for _ in range(1000)]
         under_test.pool.submit(frames)
         await under_test.until(lambda: len(under_test.outcomes) == 1000)
@@ -115,7 +115,7 @@ async def test_a_blocking_step_stops_neither_io_steps_nor_other_cpu_steps(tmp_pa
 
 async def test_io_steps_go_on_while_every_runner_is_busy_with_a_cpu_step(tmp_path: Path):
     blocker = tmp_path / "release"
-    async with running_pool(slots=1) as under_test:
+    async with running_pool(slots=1, has_fixed_slots=True) as under_test:
         blocked = under_test.submit("wait_for_file", data={"file": str(blocker)})
         await until(lambda: under_test.pool.stats().running_cpu == 1)
         waiting = under_test.submit("plus_one", data={"number": 1})
@@ -464,7 +464,7 @@ async def test_a_pool_grows_and_shrinks_and_ends_nothing_that_runs(tmp_path: Pat
 
 
 async def test_a_pool_has_all_its_runners_after_repeated_resizing():
-    async with running_pool(slots=3) as under_test:
+    async with running_pool(slots=3, has_fixed_slots=True) as under_test:
         pool = under_test.pool
         for slots in (1, 3, 2, 4):
             pool.resize(slots)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import queue
 import socket
 import threading
@@ -34,7 +33,7 @@ class Harness:
         self.segments: dict[int, Callable[[], Awaitable[SegmentResult]]] = {}
         self.ended: queue.SimpleQueue[tuple[int, Any, int]] = queue.SimpleQueue()
         self.stuck: queue.SimpleQueue[int] = queue.SimpleQueue()
-        self.returned: queue.SimpleQueue[int] = queue.SimpleQueue()
+        self.withdrawn: set[int] = set()
         self.flushed = threading.Event()
         self.loop = asyncio.new_event_loop()
         self.words = memoryview(bytearray(PAGE_BYTES)).cast("Q")
@@ -42,17 +41,19 @@ class Harness:
         plan = compile_plan(load(b'{"nodes":[{"id":"it","type":"number","data":{"value":1}}]}'))
         self._loaded = LoadedPlan(plan, [SegmentKind(True, "it", "number", 1, 1)])
         self.io = IoTasks(
+            self.loop,
             words=self.words,
+            claim=lambda attempt: attempt.ticket not in self.withdrawn,
             run_segment=lambda attempt: self.segments[attempt.ticket](),
             finished=lambda attempt, outcome, wall_us, cpu_us: self.ended.put(
                 (attempt.ticket, outcome, cpu_us)
             ),
             flush=self.flushed.set,
             stuck=self.stuck.put,
-            returned=self.returned.put,
             stop_grace_s=0.05,
-            new_event_loop=lambda: self.loop,
         )
+        self._thread = threading.Thread(target=self.loop.run_forever)
+        self._thread.start()
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
@@ -63,11 +64,9 @@ class Harness:
                 other.cancel()
             await asyncio.gather(*others, return_exceptions=True)
 
-        if self.loop.is_running():
-            asyncio.run_coroutine_threadsafe(cancel_all(), self.loop).result(WAIT_S)
-            self.loop.call_soon_threadsafe(self.loop.stop)
-            while self.loop.is_running():
-                threading.Event().wait(0.001)
+        asyncio.run_coroutine_threadsafe(cancel_all(), self.loop).result(WAIT_S)
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self._thread.join()
         self.loop.close()
 
     def start(
@@ -75,13 +74,10 @@ class Harness:
         ticket: int,
         segment: Callable[[], Awaitable[SegmentResult]],
         wall_s: float = 100.0,
-        start_by: float = math.inf,
     ) -> RunningAttempt:
         self.segments[ticket] = segment
         task = Task("e", 0, (), 1, b"", {}, None, None, None, None, "", None)
-        attempt = RunningAttempt(
-            ticket, wall_s, task, self._loaded, self._outbox, SETTINGS, start_by=start_by
-        )
+        attempt = RunningAttempt(ticket, wall_s, task, self._loaded, self._outbox, SETTINGS, self.words)
         self.io.start([attempt])
         return attempt
 
@@ -114,9 +110,9 @@ def test_a_task_ends_with_its_result_and_the_results_are_flushed(harness: Harnes
     assert harness.flushed.wait(WAIT_S)
 
 
-def test_a_task_past_its_start_deadline_is_returned(harness: Harness):
-    harness.start(1, at_once, start_by=0.0)
-    assert harness.returned.get(timeout=WAIT_S) == 1
+def test_a_task_that_is_withdrawn_before_its_first_turn_never_runs(harness: Harness):
+    harness.withdrawn.add(1)
+    harness.start(1, at_once)
     harness.start(2, at_once)
     assert harness.next_end() == (2, DONE)
 
@@ -132,6 +128,8 @@ def test_an_exception_from_a_segment_is_its_outcome(harness: Harness):
 
 def test_a_stop_cancels_and_the_attempt_knows_why(harness: Harness):
     attempt = harness.start(1, forever)
+    harness.start(2, at_once)
+    assert harness.next_end() == (2, DONE)
     stop = ToStop(1, "cancelled", "because")
     harness.io.request_stop(stop)
     ticket, outcome = harness.next_end()
@@ -139,26 +137,20 @@ def test_a_stop_cancels_and_the_attempt_knows_why(harness: Harness):
     assert attempt.stop == stop
 
 
-def test_a_stop_before_the_first_turn_ends_the_task_all_the_same(harness: Harness):
-    release, blocked = threading.Event(), threading.Event()
-
-    async def blocks_the_loop() -> SegmentResult:
-        blocked.set()
-        release.wait(WAIT_S)
+def test_time_in_which_another_task_blocks_the_loop_does_not_count_against_a_limit(harness: Harness):
+    async def waits() -> SegmentResult:
+        for _ in range(3):
+            await asyncio.sleep(0.03)
         return DONE
 
-    harness.start(1, blocks_the_loop)
-    assert blocked.wait(WAIT_S)
-    assert harness.words[LOOP_TICKET] == 1
-    harness.start(2, forever)
-    harness.io.request_stop(ToStop(2, "cancelled", "because"))
-    release.set()
-    assert harness.next_end() == (1, DONE)
-    ticket, outcome = harness.next_end()
-    assert (ticket, type(outcome)) == (2, asyncio.CancelledError)
-    harness.start(3, at_once)
-    assert harness.next_end() == (3, DONE)
-    assert harness.ended.empty()
+    async def blocks_the_loop() -> SegmentResult:
+        assert harness.words[LOOP_TICKET] == 2
+        threading.Event().wait(0.6)
+        return DONE
+
+    harness.start(1, waits, wall_s=0.5)
+    harness.start(2, blocks_the_loop)
+    assert dict([harness.next_end(), harness.next_end()]) == {1: DONE, 2: DONE}
 
 
 def test_a_stop_for_a_task_that_has_ended_changes_nothing(harness: Harness):

@@ -15,13 +15,14 @@ _TASK = Task("x", 0, (), 1, b"plan", {}, None, None, None, None, "key", None)
 
 def dispatch(*, handed_at: float = 0.0, is_io: bool = False, cost_s: float = 0.001) -> Dispatch:
     profile = SegmentProfile(SegmentKind(is_io, "s", "t", 1, 2), cost_s * 1e6)
-    return Dispatch(TaskFrame(_TASK, "pure"), ("x", 0, (), 1), 1.0, profile, assigned_at=handed_at)
+    return Dispatch(
+        TaskFrame(_TASK, "pure"), ("x", 0, (), 1), 1.0, profile, assigned_at=handed_at, is_io=is_io
+    )
 
 
 def runner(*tasks: Dispatch) -> RunnerSlot:
     cpu = [task for task in tasks if not task.is_io]
     return RunnerSlot(
-        0,
         tasks=dict(enumerate(tasks)),
         cpu=len(cpu),
         cpu_cost_us=sum(task.profile.cost_us for task in cpu if task.profile is not None),
