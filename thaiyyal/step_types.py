@@ -167,7 +167,7 @@ class StepContext(Protocol):
         ...
 
     def heartbeat(self, details: Any = None) -> None:
-        """Report progress and reset the heartbeat timeout. If this attempt fails, the next one gets `details`."""
+        """Report progress and reset the heartbeat timeout. After a failure or loss, the retry gets `details`."""
         ...
 
     def log(self, message: str, /, **fields: Any) -> None:

@@ -63,6 +63,12 @@ export interface Usage {
   meters?: Record<string, number>
 }
 
+/** The latest `ctx.heartbeat` of a running attempt. */
+export interface Heartbeat {
+  at: string
+  details: Json
+}
+
 export interface Step {
   id: string
   type: string
@@ -77,6 +83,7 @@ export interface Step {
   /** The child execution that the step started. Set only in time travel. */
   child?: string
   usage?: Usage | null
+  heartbeat?: Heartbeat
 }
 
 /** A write that is in doubt, or that a retry or redrive would send. It may belong to a child execution. */

@@ -397,6 +397,16 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "dry_runs_max": "Concurrent trigger dry runs per node"
         },
     },
+    "heartbeats": {
+        "node.worker.messages": {
+            "heartbeat_bytes_max": "Size of a heartbeat's details; larger ones are dropped"
+        },
+        "node.coordinator.leader.workers.heartbeats": {
+            "SAVE_INTERVAL_S": "Minimum time between two saved heartbeats of one attempt",
+            "SAVE_CHECK_S": "Interval between rounds of saving",
+            "save_bytes_max": "Size of the heartbeats that one round saves; the others wait",
+        },
+    },
     "business_keys": {
         "node.coordinator.run.lifecycle.business_keys": {
             "key_waiters_max": "Executions that wait for one key. Further starts get 429 `overloaded`",

@@ -84,6 +84,7 @@ const USER_DATA_FIELDS = new Set([
   "value",
   "answer",
   "detail",
+  "details",
   "fields",
 ])
 

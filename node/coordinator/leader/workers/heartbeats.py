@@ -21,7 +21,7 @@ SAVE_CHECK_S: Final = 1.0
 """The interval between rounds of saving, while there are unsaved heartbeats."""
 SAVE_INTERVAL_S: Final = 5.0
 """The minimum time between two saved heartbeats of one attempt."""
-SAVE_BYTES_MAX: Final = 2 * 1024 * 1024
+save_bytes_max: Final = 2 * 1024 * 1024
 """The size of the heartbeats that one round saves. The others wait for a later round."""
 _COMMAND_BYTES: Final = 128  # A command's approximate size without its details.
 WAIT_REPORT_TTL_S: Final = 3.0
@@ -70,7 +70,7 @@ class HeartbeatMonitor:
 
         due = [key for key in self.unsaved if self._saved_at.get(key, -math.inf) + SAVE_INTERVAL_S <= now]
         due.sort(key=lambda key: size_of(key) / (now - self.unsaved[key] + SAVE_CHECK_S))
-        taken, bytes_left = [], SAVE_BYTES_MAX
+        taken, bytes_left = [], save_bytes_max
         for key in due:
             bytes_left -= size_of(key)
             if bytes_left < 0:

@@ -2,7 +2,7 @@
 
 import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
-import { apiPath, ENDED, type Execution, get, type Json, post, type Write } from "../../api"
+import { apiPath, ENDED, type Execution, get, type Heartbeat, type Json, post, type Write } from "../../api"
 import { postWithConsent } from "../../consent"
 import { pluralize } from "../../format"
 import { usePolling, useQuery } from "../../live"
@@ -15,6 +15,7 @@ import { ContinueButton, describeBreakpoint } from "./ContinueButton"
 import { type AccessDenial, describeDenial } from "./AccessDenials"
 import { keyOf } from "./replay"
 import { SignalDialog, type SignalTarget } from "./SignalDialog"
+import { describeHeartbeat } from "./heartbeats"
 import { InDoubtItems } from "./Writes"
 
 export interface WaitReason {
@@ -26,6 +27,7 @@ export interface WaitReason {
   detail: Record<string, Json>
   since: string | null
   until: string | null
+  heartbeat?: Heartbeat
 }
 
 export interface DiagnosisResponse {
@@ -51,7 +53,9 @@ export function useDiagnosis(id: string, by = get) {
   usePolling(
     reload,
     DIAGNOSIS_POLL_MS,
-    !!data?.reasons.some(({ code, detail }) => MAY_OVERRUN_CODES.has(code) && !detail.longer_than),
+    !!data?.reasons.some(
+      ({ code, detail, heartbeat }) => heartbeat || (MAY_OVERRUN_CODES.has(code) && !detail.longer_than),
+    ),
   )
   return data
 }
@@ -179,7 +183,7 @@ function Reasons({
   const hidden = others + Math.max(0, causes.length - SHOWN_MAX)
   const shown = isOpen ? reasons : causes.slice(0, SHOWN_MAX)
   if (
-    causes.every(runsAsUsual) &&
+    causes.every((reason) => runsAsUsual(reason) && !reason.heartbeat) &&
     !isOpen &&
     (execution.status === "running" || (isCleaning && execution.status !== "paused"))
   )
@@ -220,6 +224,11 @@ function Reasons({
               {isBreakpointReason(reason) ? keyOf(reason.step, reason.path) : reason.step}
             </button>{" "}
             <Masked text={describeReason(reason)} />{" "}
+            {reason.heartbeat && (
+              <em>
+                <Masked text={describeHeartbeat(reason.heartbeat)} />{" "}
+              </em>
+            )}
             <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
           </li>
         ))}

@@ -16,6 +16,8 @@ import { isOpen } from "./calls/callStates"
 import { CallValues } from "./calls/CallValues"
 import type { FunctionCall } from "./calls/useCalls"
 import { ContinueButton, describeBreakpoint } from "./ContinueButton"
+import { heartbeatsOf } from "./heartbeats"
+import { StepProgress } from "./StepProgress"
 import { StepLogs } from "./Logs"
 import { IterationPicker } from "./time-travel/IterationPicker"
 import type { StateAtEvent, LineageQuery } from "./time-travel/types"
@@ -174,6 +176,7 @@ export function StepPanel(props: StepPanelProps) {
         <p className="note wait">This step has an in-doubt write, which may have taken effect.</p>
       )}
       <AccessDenials refusals={refusals} />
+      {isNow && <StepProgress heartbeats={heartbeatsOf(execution.steps, step, path)} />}
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
       {call ? (
         <CallValues execution={execution.id} call={call} isOpen={!!main && isOpen(main.status)} />
