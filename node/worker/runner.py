@@ -41,7 +41,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from node.caller import DEFAULT_TENANT
-from node.framing import FrameSplitter, FrameTooLarge
+from node.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.interpreter import keep_path_from_other_pythons
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult, StepError, Usage
@@ -100,7 +100,7 @@ from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
 from node.worker.runtime.usage import is_memory_used_up, peak_memory_bytes, task_input_size
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
-from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SharedPage
+from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SAVED_BYTES, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
 from thaiyyal.contract.log_lines import printable
 from thaiyyal.host.limits import close_all_but, confine, die_with_parent, hand_out_sockets
@@ -139,7 +139,7 @@ class RunnerRuntime:
         self._settings = settings
         self._reaper = reaper
         self._outbox = outbox
-        self._words = page.words
+        self._page, self._words = page, page.words
         self._segments = segments
         self._plans: dict[bytes, LoadedPlan] = {}  # owned by the reader thread
         self._encryptors: dict[str, TenantEncryptor] = {}  # by tenant; owned by the reader thread
@@ -358,11 +358,7 @@ class RunnerRuntime:
             if not self._claim(attempt):
                 continue
             self._run_cpu_task(attempt)
-            if (
-                attempt.has_started_write  # Its result must not be lost if the next task crashes.
-                or len(self._batch) >= RESULT_BATCH_MAX
-                or time.monotonic() - batch_since > RESULT_BATCH_S
-            ):
+            if len(self._batch) >= RESULT_BATCH_MAX or time.monotonic() - batch_since > RESULT_BATCH_S:
                 self._send_batch()
 
     def _send_batch(self) -> None:
@@ -370,6 +366,7 @@ class RunnerRuntime:
             batch, self._batch = self._batch, []
             if batch:
                 self._outbox.send(FromResults(batch))
+                self._words[SAVED_BYTES] = 0
 
     def _send_late(self, has_batch: threading.Event) -> NoReturn:
         """Flush delayed results. This is the sender thread, which wakes at most once per batch."""
@@ -412,6 +409,12 @@ class RunnerRuntime:
         result = self._report(attempt, outcome, wall_us, cpu_us)
         with self._batch_lock:
             self._batch.append(result)
+            if self._io is not None or not attempt.has_started_write:
+                return
+            # The result of a write must not be lost if the next task crashes.
+            is_saved = self._page.save_result(encode_frame(FromResults([result])))
+        if not is_saved:
+            self._send_batch()
 
     def _report(
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int

@@ -3,6 +3,8 @@
 The runner writes and the node reads. Each slot is an aligned 64-bit word that is written atomically. The page outlives
 the runner, so the node can still see which task was running after a SIGKILL. Times use CLOCK_MONOTONIC, which all
 processes of a machine share.
+
+After the words come copies of the unsent results of writes, which the node reads if the runner dies.
 """
 
 from __future__ import annotations
@@ -12,7 +14,8 @@ from typing import Final
 
 from node.descriptors import fix_size, open_memory
 
-PAGE_BYTES: Final = 64
+PAGE_BYTES: Final = 16 * 1024
+_RESULTS_AT: Final = 128
 
 CPU_TICKET: Final = 0  # CPU task that runs now, 0: none. Written after the two below.
 CPU_STARTED_NS: Final = 1
@@ -22,6 +25,7 @@ LOOP_TURN_NS: Final = 4  # when that task was last resumed
 LOOP_DEADLINE_NS: Final = 5  # when that task times out
 CPU_WRITING: Final = 6  # ticket of the newest CPU task whose write has started
 LOOP_POLLED_NS: Final = 7  # when the event loop last ran its timers, 0: it has no tasks
+SAVED_BYTES: Final = 8  # size of the saved results
 
 
 class SharedPage:
@@ -31,6 +35,17 @@ class SharedPage:
         self._map = mmap.mmap(descriptor, PAGE_BYTES)
         self._bytes = memoryview(self._map)
         self.words = self._bytes.cast("Q")
+
+    def save_result(self, frame: bytes | bytearray) -> bool:
+        """Append a frame to the saved results. Return False if it does not fit."""
+        start = _RESULTS_AT + self.words[SAVED_BYTES]
+        if fits := start + len(frame) <= PAGE_BYTES:
+            self._bytes[start : start + len(frame)] = frame
+            self.words[SAVED_BYTES] += len(frame)
+        return fits
+
+    def saved_results(self) -> bytes:
+        return self._map[_RESULTS_AT : _RESULTS_AT + min(self.words[SAVED_BYTES], PAGE_BYTES)]
 
     def close(self) -> None:
         """Unmap the page. Values that were read stay valid, but `words` must no longer be used."""

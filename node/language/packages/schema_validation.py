@@ -47,6 +47,19 @@ _BOUNDS: Final = (
     ("exclusiveMinimum", operator.gt, "more than"),
     ("exclusiveMaximum", operator.lt, "less than"),
 )
+_PLAIN_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
+    "number": (float, int),
+    "string": (str,),
+    "boolean": (bool,),
+}
+_UNCONSTRAINED_KEYS: Final = frozenset({"type", "default", "description", "x-input"})
+
+
+def always_valid_types(schema: Schema) -> tuple[type, ...]:
+    """Return types whose values need no validation against a schema."""
+    if not schema.keys() <= _UNCONSTRAINED_KEYS:
+        return ()
+    return _PLAIN_TYPES.get(str(schema["type"]), ()) if "type" in schema else (float, str, dict, list)
 
 
 def validate_against_schema(

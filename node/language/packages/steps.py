@@ -7,7 +7,7 @@ from inspect import iscoroutinefunction
 from typing import Any
 
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription
-from node.language.packages.schema_validation import validate_against_schema
+from node.language.packages.schema_validation import always_valid_types, validate_against_schema
 from node.language.packages.step_data import code_fields, without_editor_fields
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepParameters, StepType
 from node.language.v2.steps.code import FUNCTION_PREFIX, run_turn
@@ -27,15 +27,25 @@ def step_type_of(
     `function` is the `StepType.run` of a process that has imported the package. Without it, the step runs through
     `Services.call_package`.
     """
+    first, properties = described.input_field, described.schema.get("properties", {})
+    valid = {field: always_valid_types(schema) for field, schema in properties.items()}
+    required = frozenset(described.schema.get("required", ()))
 
     def check(step: Step, inputs: Sequence[Value]) -> None:
+        data = step.data
         if step.is_exact:  # The function has verified the arguments, whose exact form may not fit the schema.
-            pass
-        elif inputs and described.input_field:
-            edge_input = list(inputs) if described.input_field == "inputs" else inputs[0]
-            _check(name, described, {**(step.data or {}), described.input_field: edge_input})
-        elif type(step.data) is dict:  # Otherwise it is `StepData`, which the loader has validated.
-            _check(name, described, step.data)
+            return
+        if inputs and first:
+            data = {**(data or {}), first: list(inputs) if first == "inputs" else inputs[0]}
+        elif type(data) is not dict:  # It is `StepData`, which the loader has validated.
+            return
+        for field, value in data.items():
+            if type(value) not in valid.get(field, ()):
+                break
+        else:
+            if data.keys() >= required:
+                return
+        _check(name, described, data)
 
     def run_now(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         assert function is not None

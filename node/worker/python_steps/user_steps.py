@@ -28,7 +28,7 @@ from node.errors import NotFound
 from node.language import codec
 from node.language.errors import StepFailed
 from node.language.messages import Task, try_number_of
-from node.language.packages.schema_validation import validate_against_schema
+from node.language.packages.schema_validation import always_valid_types, validate_against_schema
 from node.language.packages.step_data import code_fields
 from node.language.steps.base import ArgumentCheck, RunState, Services, Step, StepParameters, StepType
 from node.language.steps.registry import LEVEL1
@@ -69,13 +69,6 @@ if TYPE_CHECKING:
     from thaiyyal.contract.certificates import StepCertificate
 
 _TYPE_ADVICE: Final = "convert the value, as number() does, or correct the annotation"
-_PLAIN_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
-    "number": (float, int),
-    "string": (str,),
-    "boolean": (bool,),
-}
-_UNCONSTRAINED_KEYS: Final = frozenset({"type", "default", "description", "x-input"})
-"""A value of a plain type needs no validation if its schema has only these keys."""
 _certificates_lock: Final = threading.Lock()
 
 TRACEBACK_LINES_MAX: Final = 40
@@ -239,10 +232,7 @@ def _argument_check(declared: UserStepType, parameters: StepParameters) -> Argum
         for name, schema in parameters.schema["properties"].items()
         if name in signature and signature[name].annotation is not inspect.Parameter.empty
     }
-    plain = {
-        name: _PLAIN_TYPES.get(str(schema.get("type")), ()) if schema.keys() <= _UNCONSTRAINED_KEYS else ()
-        for name, schema in schemas.items()
-    }
+    plain = {name: always_valid_types(schema) for name, schema in schemas.items()}
 
     def check(inputs: Sequence[Value], data: Mapping[str, Value]) -> None:
         if declared.takes_input == "all":  # Without edges, `call` wraps a single value in a list.

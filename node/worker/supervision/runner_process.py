@@ -17,7 +17,7 @@ from node.helper_process import module_command
 from node.language.packages.descriptions import PackageDescription
 from node.values.encryption import TenantKeys
 from node.worker.messages import FromRunner, RunnerSettings, ToConnection, ToForget, ToPlan
-from node.worker.shared_page import SharedPage, create_page
+from node.worker.shared_page import PAGE_BYTES, SharedPage, create_page
 from node.worker.supervision.child_process import ChildProcess, LaunchSpec, StartedChild, start_child
 from thaiyyal.host import wire
 
@@ -139,6 +139,8 @@ class RunnerProcess(ChildProcess):
         self._events.on_output(self, stream, text)
 
     def _on_exit(self, status: int) -> None:
+        self._splitter = FrameSplitter(PAGE_BYTES)  # The last frame on the socket may be incomplete.
+        self._on_data(self.page.saved_results())
         if self.connections is not None:
             self.connections.close()
         self._events.on_death(self, status)
