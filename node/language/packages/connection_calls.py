@@ -43,8 +43,6 @@ async def send_request(
         meant = likely_spelling(name, sorted(HttpOptions.__optional_keys__), chars_min=4)
         hint = f"did you mean {meant}?" if meant else "pass JSON as `body`, and URL parameters as `query`"
         raise _invalid(f"a request has no option {name}; {hint}")
-    if sum(fields.get(name) is not None for name in ("body", "form", "multipart")) > 1:
-        raise _invalid("a request can have only one of body, form and multipart")
     data = fields | {"client": call.connection, "response": "full"}
     step, state = Step(step_id, "http", data, {"client": call.connection}), RunState("", call.idempotency_key)
     return await run_http(step, (), state, replace(services, http_clients={}))

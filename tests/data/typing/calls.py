@@ -3,7 +3,15 @@
 import asyncio
 from typing import Any, assert_type
 
-from thaiyyal import Connection, StepContext, WorkflowContext, step_type, workflow
+from thaiyyal import (
+    Connection,
+    HttpConnection,
+    PostgresConnection,
+    StepContext,
+    WorkflowContext,
+    step_type,
+    workflow,
+)
 
 
 @step_type("plain")
@@ -39,6 +47,18 @@ async def waits_last(order: int, *, ctx: StepContext, amount: float = 1) -> str:
 @step_type("untyped_input")
 def untyped_input(value, order: int) -> str:
     return ""
+
+
+@step_type(effect="read")
+async def count(*, connection: PostgresConnection) -> int:
+    await connection.aquery(1)  # error
+    return len(await connection.aquery("select 1"))
+
+
+@step_type
+def post(*, connection: HttpConnection) -> int:
+    connection.request("POST", "/", json={})  # error
+    return connection.request("POST", "/", body={}).status
 
 
 class Crm(Connection):
@@ -79,6 +99,8 @@ async def parent(ctx: WorkflowContext, unknown: Any) -> None:
     assert_type(await ctx.call(connected, connection="crm"), str)
     assert_type(await ctx.call(connected_first, connection="crm"), str)
     assert_type(await ctx.call(connected_first), str)
+    assert_type(await ctx.call(count, connection="db"), int)
+    assert_type(await ctx.call(post, connection="api"), int)
     await ctx.undo(connected, connection="crm")
     await ctx.undo(connected_first, connection="crm")
     await ctx.call(connected)  # error
