@@ -1,4 +1,4 @@
-"""Runs the turns of workflow functions, in place of a package host."""
+"""Runs the turns of workflow functions, in place of a runner."""
 
 from __future__ import annotations
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
@@ -30,7 +29,7 @@ from node.language.steps import base
 from node.language.v2.expressions.scope import SampleSecrets
 from node.language.v2.steps.http_response_bodies import body_value
 from node.language.values import Value
-from node.worker.python_steps.user_steps import from_result, to_plain
+from node.worker.python_steps.user_steps import from_result, to_plain, to_step_failure
 from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
 from pytest_thaiyyal.functions import FunctionHost, print_log
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
@@ -40,8 +39,6 @@ from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
-from thaiyyal.host.channel import pack_body, pack_failure
-from thaiyyal.host.wire import Failure
 from thaiyyal.testing import Context
 from thaiyyal.workflows.declarations import EXACT_RESULT
 from thaiyyal.workflows.values.stored import load_inputs, stored_result
@@ -292,7 +289,7 @@ class _TaskRun:
         return self._invoke(lambda: mock.respond(call, ctx), is_mock=True)
 
     def _invoke(self, function: Callable[[], Any], *, is_mock: bool = False) -> Any:
-        """Call the user's code, and convert its exception as a package host does."""
+        """Call the user's code, and convert its exception as a runner does."""
         try:
             result = own_context().run(function)
             return (
@@ -303,23 +300,13 @@ class _TaskRun:
         except (Exception, SystemExit) as error:
             if is_mock and isinstance(error, AssertionError):
                 raise pytest.fail.Exception(f"an assertion failed in a mock: {error}") from error
-            if not isinstance(error, step_types.StepFailed):
-                trace = error.__traceback__
-                while trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith(_ENGINE):
-                    trace = trace.tb_next
-                traceback.print_exception(type(error), error, trace)
-            found = msgspec.convert(unpack(pack_failure(error)), Failure)
-        raise StepFailed(
-            found.message,
-            code=found.code,
-            retryable=found.retryable,
-            type=found.type,
-            retry_after_s=found.retry_after_s,
-            in_doubt=found.in_doubt,
-        )
+            trace = error.__traceback__
+            while trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith(_ENGINE):
+                trace = trace.tb_next
+            raise to_step_failure(error.with_traceback(trace), print_log) from None
 
     def _value(self, name: str, result: Any) -> Value:
-        return from_result(self._invoke(lambda: unpack(pack_body(result))), f"step type {name}")
+        return from_result(result, f"step type {name}")
 
 
 class _StepContext(Context):

@@ -49,16 +49,15 @@ def run_sample_locally(
     """Run a workflow on a sample without a node. An invalid workflow or sample ends the command."""
     from msgspec import json
 
-    from cli.executions.local_access import LocalAccess
-    from cli.executions.local_hosts import LocalHosts
     from cli.executions.local_packages import LocalPackages
     from cli.executions.local_run import begin_attempt, check_plan, load_user_types
+    from cli.executions.local_workers import LocalWorkers, local_settings
     from cli.project.layout import find_project
     from node.api.responses.render import to_json_data
     from node.coordinator.payload_validation import check_payload
     from node.features.editor.test_runs.sample_runs.local import run_sample
-    from node.language.definition import Definition, LoadError
-    from node.language.steps.base import Settings
+    from node.language.definition import LoadError
+    from node.language.plan import Plan
 
     types, local_packages = load_user_types(modules), LocalPackages(find_project())
     packages = local_packages.descriptions_for(text, types)
@@ -66,14 +65,10 @@ def run_sample_locally(
         check_plan(origin, plan)
 
     @asynccontextmanager
-    async def hosts_for(definition: Definition) -> AsyncIterator[LocalHosts]:
-        with local_packages.installed(definition.packages) as folders:
-            hosts = LocalHosts(definition, packages, folders, LocalAccess(None, Settings()))
-            try:
-                await hosts.start()
-                yield hosts
-            finally:
-                await hosts.close()
+    async def workers_for(plan: Plan) -> AsyncIterator[LocalWorkers]:
+        with local_packages.installed(plan.definition.packages) as folders:
+            async with LocalWorkers(plan, packages, folders, None, local_settings(modules)) as workers:
+                yield workers
 
     try:
         outcome = run_sample(
@@ -82,7 +77,7 @@ def run_sample_locally(
             step_types=types,
             before_task=begin_attempt,
             packages=packages,
-            hosts_for=hosts_for,
+            workers_for=workers_for,
         )
     except LoadError as error:
         more = [f"  {each.path}: {each.message}" for each in error.problems[1:]]

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from cli.project.layout import PROJECT_FILE, Project
@@ -22,6 +23,7 @@ from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
 
 if TYPE_CHECKING:
     from cli.project.config import DeclaredConnection
+    from node.features.integrations.connections.egress import ConnectionEgressPolicy
 
 SECRET_PREFIX: Final = "THAIYYAL_SECRET_"  # noqa: S105
 
@@ -29,6 +31,12 @@ SECRET_PREFIX: Final = "THAIYYAL_SECRET_"  # noqa: S105
 def missing_secret_message(name: str) -> str:
     """Return the advice for a secret that a local run cannot find."""
     return f"the secret {name} is not set: a local run reads it from the environment variable {SECRET_PREFIX}{name}"
+
+
+def needs_node_message(what: str, resource: str) -> str:
+    """Return the error for a method of `ctx` that a local run lacks."""
+    argument = "" if what == "certificate" else repr(resource)
+    return f"ctx.{what}({argument}) requires a node: run the workflow without --local"
 
 
 class LocalAccess:
@@ -90,20 +98,16 @@ class LocalAccess:
         self.redaction.hide(name, http_type.secrets_of(connection))
         return http_type.client_of(connection)
 
-    async def reach(self, connection: DecryptedConnection, target: str, port: int | None) -> list[str] | str:
-        """Return the checked IP addresses of a host, or the real path of a file. Raises `HostFailed`."""
+    @contextmanager
+    def egress_policy(self, connection: DecryptedConnection) -> Iterator[ConnectionEgressPolicy]:
+        """Provide the rules for a connection's hosts and files. A refusal in the block raises `HostFailed`."""
         from node.features.integrations.connections.egress import (
             ConnectionEgressPolicy,
             DestinationNotAllowed,
         )
 
-        policy = ConnectionEgressPolicy(self._settings, [str(self._project.state)] if self._project else [])
         try:
-            return (
-                policy.path(connection, target)
-                if port is None
-                else await policy.addresses(connection, target, port)
-            )
+            yield ConnectionEgressPolicy(self._settings, [str(self._project.state)] if self._project else [])
         except DestinationNotAllowed as error:
             if not error.allow:
                 raise

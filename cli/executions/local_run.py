@@ -17,9 +17,9 @@ from msgspec import structs
 
 from cli.common import exits
 from cli.common.options import input_options_hint
-from cli.executions.local_access import LocalAccess, missing_secret_message
-from cli.executions.local_hosts import LocalHosts
+from cli.executions.local_access import LocalAccess, missing_secret_message, needs_node_message
 from cli.executions.local_packages import LocalPackages, unavailable_pin_message
+from cli.executions.local_workers import LocalWorkers, local_settings
 from cli.project.layout import Project, find_project
 from cli.ui.output import abbreviate_list, meters_text, note
 from cli.ui.wait_notices import waiting_for
@@ -65,6 +65,7 @@ _NO_SECRET = re.compile(
     r"secrets\.(\w+): secrets are stored on nodes.* here|there is no secret '(\w+)'; create it with `.*`"
 )
 """The errors of a template whose secret is missing. Their advice applies only to a node."""
+_Metered = list[dict[str, float]]
 
 
 def load_user_types(modules: Sequence[str]) -> Mapping[str, StepType]:
@@ -114,8 +115,8 @@ def run_locally(
     except LoadError as error:
         raise _load_error(origin, error) from None
     check_plan(origin, plan)
-    run: Callable[[Services, LocalAccess], Coroutine[Any, Any, Execution]]
-    if definition.level == 1:
+    run: Callable[[Services, LocalAccess, _Metered, LocalWorkers], Coroutine[Any, Any, Execution]]
+    if definition.level == 1 and not definition.packages:
         run = partial(_run_v1, definition, inputs)
     else:
         try:
@@ -141,7 +142,8 @@ def run_locally(
     access = LocalAccess(project, settings)
 
     async def run_with_services(folders: Mapping[str, Path]) -> Execution:
-        client, hosts = AiohttpClient(proxies=proxies), LocalHosts(definition, packages, folders, access)
+        client, metered = AiohttpClient(proxies=proxies), _Metered()
+        pool_settings = local_settings(modules, language=settings, proxies=proxies)
         services = Services(
             settings=settings,
             now=lambda: datetime.now(UTC),
@@ -149,14 +151,14 @@ def run_locally(
             step_types=user_types,
             secrets=_secrets_of(definition, access) or None,
             ask_client=access.http_client,
-            call_package=hosts,
         )
         try:
-            await hosts.start()
-            return await run(services, access)
+            async with LocalWorkers(
+                plan, packages, folders, access, pool_settings, metered.append
+            ) as workers:
+                return await run(services, access, metered, workers)
         finally:
             await client.close()
-            await hosts.close()
 
     with local_packages.installed(definition.packages) as folders:
         return asyncio.run(run_with_services(folders))
@@ -204,14 +206,21 @@ def _secrets_of(definition: Definition, access: LocalAccess) -> dict[str, str]:
 
 
 async def _run_v2(
-    compiled: CompiledDefinition, plan: Plan, inputs: bytes | None, services: Services, access: LocalAccess
+    compiled: CompiledDefinition,
+    plan: Plan,
+    inputs: bytes | None,
+    services: Services,
+    access: LocalAccess,
+    metered: _Metered,
+    workers: LocalWorkers,
 ) -> Execution:
-    """Run a version 2 workflow, using the coordinator's own logic for loops, guards and parallel branches."""
-    metered: list[dict[str, float]] = []
+    """Run a workflow task by task, using the coordinator's own logic for loops, guards and parallel branches."""
 
     async def run_task(task: Task) -> SegmentResult:
         current_attempt.set(_LocalAttempt(task, metered, access))
-        if plan.segments[task.segment].effect in ("pure", "wait") or task.segment in plan.async_segments:
+        if workers.takes(task):
+            result = await workers.run(task)
+        elif plan.segments[task.segment].effect in ("pure", "wait") or task.segment in plan.async_segments:
             result = await run_segment(plan, task, services)
         else:  # A plain function may block.
             result = await asyncio.to_thread(run_segment_now, plan, task, services)
@@ -219,7 +228,7 @@ async def _run_v2(
             result, None, fail=partial(failed_by_redaction, result, plan, task)
         )
 
-    engine = InProcessEngine(schema(), compiled, run_task, SystemClock())
+    engine = InProcessEngine(schema(), compiled, run_task, SystemClock(), limits_own_time=workers.takes)
     with waiting_for(lambda: _open_steps(engine.state)):
         x = await engine.run(new_execution_id(), inputs)
     _print_metered(metered)
@@ -246,10 +255,14 @@ def _open_steps(state: State) -> str:
 
 
 async def _run_v1(
-    definition: Definition, inputs: Mapping[str, Any] | None, services: Services, access: LocalAccess
+    definition: Definition,
+    inputs: Mapping[str, Any] | None,
+    services: Services,
+    access: LocalAccess,
+    metered: _Metered,
+    workers: LocalWorkers,
 ) -> Execution:
     execution_id = new_execution_id()
-    metered: list[dict[str, float]] = []
     current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered, access))
     started = datetime.now(UTC).timestamp()
     values = (
@@ -350,9 +363,7 @@ class _LocalAttempt:
         self._by_step: dict[str, dict[str, float]] = {}  # In version 1, one object serves all steps.
 
     def ask(self, step: str, what: str, thing: str) -> Any:
-        argument = "" if what == "certificate" else repr(thing)
-        text = f"ctx.{what}({argument}) requires a node: run the workflow without --local"
-        raise StepFailed(text, code="needs_node", retryable=False)
+        raise StepFailed(needs_node_message(what, thing), code="needs_node", retryable=False)
 
     async def await_answer(self, step: str, what: str, thing: str) -> Any:
         return self.ask(step, what, thing)

@@ -73,8 +73,13 @@ class InProcessEngine:
         chance: Callable[[], float] = random.random,
         rule: TransitionFactory = BatchTransition,
         world: SimulatedWorld | None = None,
+        limits_own_time: Callable[[Task], bool] = lambda task: False,
     ) -> None:
-        """Create the engine. Drive it with `follow` if there is a `world`. Otherwise, `run` starts `compiled`."""
+        """Create the engine. Drive it with `follow` if there is a `world`. Otherwise, `run` starts `compiled`.
+
+        `limits_own_time` returns whether `run_task` enforces the time limit of a task.
+        """
+        self._limits_own_time = limits_own_time
         self._compiled = compiled
         self._run_task = run_task
         self._clock = clock
@@ -272,7 +277,7 @@ class InProcessEngine:
         program = self._state.definitions[task.plan_hash].program
         node = program.last_steps[task.segment]
         try:
-            async with asyncio.timeout(task.deadline_s):
+            async with asyncio.timeout(None if self._limits_own_time(task) else task.deadline_s):
                 result = await self._run_task(task)
         except TimeoutError:
             text = f"the step did not end within {task.deadline_s:g} s"

@@ -266,12 +266,6 @@ class ToResponse(Struct, frozen=True, array_like=True, tag=7):
     retryable: bool = False
 
 
-class ToCalls(Struct, frozen=True, array_like=True, tag=8):
-    """Forwards frames from package hosts: (ticket, kind, body), as in thaiyyal/host/wire.py."""
-
-    frames: list[tuple[int, int, bytes]]
-
-
 class ToCancelling(Struct, frozen=True, array_like=True, tag=9):
     """Tells a runner that the execution of a write task is cancelled. The write may finish, but must not start."""
 
@@ -431,12 +425,6 @@ class FromChunk(Struct, frozen=True, array_like=True, tag=31):
     piece: bytes
 
 
-class FromCalls(Struct, frozen=True, array_like=True, tag=40):
-    """Carries frames for the package hosts of these tasks, in the format of `ToCalls`."""
-
-    frames: list[tuple[int, int, bytes]]
-
-
 class FromConnection(Struct, frozen=True, array_like=True, tag=41):
     """Carries a frame about a connection, in the format of `ToConnection`."""
 
@@ -483,42 +471,4 @@ FromRunner = (
 )
 
 
-def split_calls(calls: list[tuple[int, int, bytes]]) -> list[list[tuple[int, int, bytes]]]:
-    """Batch calls for `ToCalls` and `FromCalls`: all together, or singly if they might overflow a frame."""
-    return [calls] if sum([len(each[2]) for each in calls]) < 1 << 20 else [[each] for each in calls]
-
-
-__all__ = [
-    "AttemptLoss",
-    "Effect",
-    "FromFailed",
-    "FromHeartbeat",
-    "FromHttpRequest",
-    "FromLog",
-    "FromPlan",
-    "FromReady",
-    "FromResults",
-    "FromReturned",
-    "FromRunner",
-    "FromStuck",
-    "LogLine",
-    "LostCode",
-    "RunnerSettings",
-    "SegmentKind",
-    "SegmentResult",
-    "StepError",
-    "Stream",
-    "Task",
-    "TaskFrame",
-    "TaskHeartbeat",
-    "TaskKey",
-    "TaskOutcome",
-    "ToForget",
-    "ToKeys",
-    "ToPlan",
-    "ToReturn",
-    "ToRunner",
-    "ToStop",
-    "ToTasks",
-    "heartbeat_bytes_max",
-]
+__all__ = ["SegmentResult", "StepError", "Task"]  # They are defined by the language.

@@ -1,6 +1,6 @@
-"""The package host: the process that runs the code of one step package. It needs only the standard library.
+"""The package host: the process that reads the triggers of one package, and describes, tests and replays its code.
 
-Start with `server.py`, which handles the frames from the node (`wire.py`, `channel.py`). It runs steps (`steps.py`) and
-triggers (`trigger_readers.py`), which share connections (`shared_connections.py`). `startup.py` applies the limits in
-`limits.py` and loads the package, and `output.py` captures its output. The node's side is in `node/worker/hosts/`.
+Start with `server.py`, which handles the frames from the node (`wire.py`, `channel.py`). `trigger_readers.py` runs the
+triggers, and `startup.py` starts the process. Runners use `limits.py`, `loading.py` and `shared_connections.py` too.
+The node's side is in `node/worker/hosts/`.
 """

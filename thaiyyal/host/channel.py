@@ -10,7 +10,6 @@ import itertools
 import os
 import socket
 import threading
-import traceback
 from concurrent.futures import Future
 from typing import Any, Final
 
@@ -18,12 +17,10 @@ from thaiyyal.contract.connections import ConnectionFailed
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host.missing_files import missing_file_hint
 from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
-from thaiyyal.step_types import StepFailed, reported_doubt
+from thaiyyal.step_types import StepFailed
 
 _BUFFER_BYTES_MAX: Final = 256 * 1024
 _MESSAGE_CHARS_MAX: Final = 16_384
-_TRACEBACK_LINES_MAX: Final = 40
-_THAIYYAL_DIRECTORY: Final = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
 class NodeChannel:
@@ -31,7 +28,6 @@ class NodeChannel:
 
     def __init__(self, outbox: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
         self.loop: Final = loop
-        self.thread: Final = threading.get_ident()
         self._socket = outbox
         self._lock = threading.RLock()
         self._buffer = bytearray()  # used only by the loop's thread
@@ -63,7 +59,7 @@ class NodeChannel:
 
 
 class PendingNodeRequests:
-    """Tracks the requests of one step or connection that the node has not yet responded to."""
+    """Tracks the requests of one connection that the node has not yet responded to."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
@@ -82,15 +78,8 @@ class PendingNodeRequests:
         if failed is None:
             response.set_result(value)
             return
-        message, code, retryable, kind, field, *_ = failed
-        if kind == ConnectionFailed.__name__:
-            response.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
-        else:
-            response.set_exception(StepFailed(message, code=code, retryable=retryable))
-
-    def fail_all(self, error: StepFailed) -> None:
-        while self._pending:
-            self._pending.popitem()[1].set_exception(error)
+        message, code, retryable, _, field = failed
+        response.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
 
 
 def pack_body(value: Any) -> bytes:
@@ -107,16 +96,10 @@ def pack_body(value: Any) -> bytes:
 
 
 def pack_failure(error: BaseException) -> bytes:
-    """Serialize an exception with the same message and code that a `--load` step would report."""
+    """Serialize an exception with the same message and code that a step would report."""
     kind = type(error).__name__
     if isinstance(error, StepFailed):
-        found = Failure(
-            str(error.message),
-            str(error.code),
-            bool(error.retryable),
-            retry_after_s=error.retry_after_s,
-            in_doubt=reported_doubt(error),
-        )
+        found = Failure(str(error.message), str(error.code), bool(error.retryable))
         if isinstance(error, ConnectionFailed):
             found = found._replace(type=ConnectionFailed.__name__, field=str(error.field))
     elif isinstance(error, MemoryError):
@@ -126,12 +109,3 @@ def pack_failure(error: BaseException) -> bytes:
             f"{kind}: {error}".removesuffix(": ") + missing_file_hint(error), "step_failed", type=kind
         )
     return pack(found._replace(message=found.message[:_MESSAGE_CHARS_MAX]))
-
-
-def format_package_traceback(error: BaseException) -> str:
-    """Format a traceback, starting at the first frame that belongs to the package."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_THAIYYAL_DIRECTORY):
-        trace = trace.tb_next
-    lines = "".join(traceback.format_exception(type(error), error, trace)).rstrip().split("\n")
-    return "\n".join(lines[-_TRACEBACK_LINES_MAX:])

@@ -1,4 +1,4 @@
-"""Handles the frames from the node. Every `CALL` and `DO` gets exactly one `RESULT`, `FAILED` or `LATE`."""
+"""Handles the frames from the node. Every `DO` gets exactly one `RESULT` or `FAILED`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import inspect
 import os
 import socket
+from contextlib import redirect_stderr, redirect_stdout
+from io import StringIO
 from typing import Any, Final
 
 from thaiyyal.contract import triggers
@@ -16,7 +18,6 @@ from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
 from thaiyyal.host.channel import NodeChannel, pack_body, pack_failure
 from thaiyyal.host.shared_connections import SharedConnection, closing_tasks, use_connection
-from thaiyyal.host.steps import HostStepCall
 from thaiyyal.host.trigger_readers import HostTriggerReader
 from thaiyyal.step_types import StepFailed
 
@@ -32,7 +33,6 @@ class HostServer:
         self._metadata = metadata
         self._buffer = bytearray()
         self._tasks: dict[int, asyncio.Task[None]] = {}
-        self._calls: dict[int, HostStepCall] = {}
         self._readers: dict[int, HostTriggerReader] = {}
         self._connections: dict[int, SharedConnection] = {}
 
@@ -51,22 +51,13 @@ class HostServer:
     def _handle_frame(self, kind: int, number: int, body: bytes) -> None:
         loop = self._channel.loop
         match kind:
-            case wire.CALL:
-                call = self._calls[number] = HostStepCall(self._channel, number)
-                self._tasks[number] = loop.create_task(self._call(number, call, body), context=own_context())
             case wire.DO:
                 self._tasks[number] = loop.create_task(
                     self._run_operation(number, body), context=own_context()
                 )
             case wire.CANCEL if number in self._tasks:
-                if number in self._calls:
-                    self._calls[number].cancel()
                 # after the task has started, so that it can respond
                 loop.call_soon(self._tasks[number].cancel)
-            case wire.CANCELLING if number in self._calls:
-                self._calls[number].cancelled = True
-            case wire.ANSWER if number in self._calls:
-                self._calls[number].requests.resolve(body)
             case wire.KEEP:
                 self._connections[number] = SharedConnection(self._channel.send_now, number, *unpack(body))
             case wire.RELEASE:
@@ -76,14 +67,6 @@ class HostServer:
 
     def _release(self, number: int) -> None:
         self._connections.pop(number).release()
-
-    async def _call(self, number: int, call: HostStepCall, body: bytes) -> None:
-        connection, start_by, is_classified = wire.CALL_HEAD.unpack_from(body)
-        kind, body = await call.run(
-            body[wire.CALL_HEAD.size :], self._connections.get(connection), start_by, is_classified
-        )
-        del self._tasks[number], self._calls[number]
-        self._channel.send(kind, number, body)
 
     async def _run_operation(self, number: int, body: bytes) -> None:
         try:
@@ -123,18 +106,26 @@ class HostServer:
                         code=triggers.NOT_ACKNOWLEDGED,
                     )
                 await self._readers[of].acknowledge(count)
-            case ["replay", name, request, shows_tasks]:
-                from thaiyyal.host.functions import (
-                    replay_history,  # Most packages have no workflow functions.
-                )
-
-                return replay_history(name, request, shows_tasks)
-            case ["check_types", name, signal, value]:
-                from thaiyyal.host.functions import check_types
-
-                return check_types(name, signal, value)
+            case ["replay" | "check_types", name, *rest]:
+                # The function's output may quote values, which belong in no log.
+                with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
+                    return _inspect_function(operation, name, *rest)
             case ["close"]:
                 for shared in self._connections.values():
                     shared.release()
                 await asyncio.gather(*closing_tasks, return_exceptions=True)
         return None  # also the response to a "ping"
+
+
+def _inspect_function(operation: str, name: str, subject: Any, detail: Any) -> dict[str, Any]:
+    """Replay a history, or return whether the workflow would reject a signal, a supplied result or its inputs."""
+    from thaiyyal.workflows import inspection, registered  # Most packages have no workflow functions.
+    from thaiyyal.workflows.values import arrivals, supplied_results
+
+    if operation == "replay":
+        return inspection.replay(registered()[name], subject, shows_tasks=detail)
+    if isinstance(subject, list):
+        return {
+            "refusal": supplied_results.result_refusal(registered()[name], subject[0], subject[1], detail)
+        }
+    return {"refusal": arrivals.refusal_of(registered()[name], subject, detail)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import logging
 import os
 import socket
 import sys
@@ -35,11 +36,10 @@ def start(inbox: int, outbox: int, setup_json: str) -> NoReturn:
         provide_msgspec(setup.msgspec_init, setup.folder, "thaiyyal.host.server")
         folder = _confine(setup)
         sys.path.append(folder)
-        # These may import the package's own msgspec, which must not run before the process is confined.
-        from thaiyyal.host import output
+        # This may import the package's own msgspec, which must not run before the process is confined.
         from thaiyyal.host.server import HostServer
 
-        output.capture()
+        logging.basicConfig(level=logging.INFO, handlers=[logging.lastResort or logging.NullHandler()])
         package_metadata = load_package(setup.name, folder)
         if setup.hatch >= 0:
             hand_out_sockets(setup.hatch, setup.ports)

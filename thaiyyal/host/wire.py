@@ -1,7 +1,7 @@
 """The wire protocol between a node and a package host. It has no version, because both run the same files.
 
 A frame consists of a length, a kind, a number and a body (see `thaiyyal/contract/serialization.py`). The number
-identifies a call, a connection or a request. The node relays the frames of a step's call to and from its runner.
+identifies an operation or a connection. Runners use the frames about connections too.
 """
 
 from __future__ import annotations
@@ -10,37 +10,24 @@ import struct
 from typing import Final, NamedTuple
 
 # ---- to a host
-CALL: Final = 1  # CALL_HEAD, then [step type, inputs, data, StepFacts or None, whether values are exact]
 DO: Final = 2  # [operation, connection, arguments…]; see server.py
-CANCEL: Final = 3  # cancels a CALL or DO, which still gets a response
-ANSWER: Final = 4  # the runner's response to a step: [request number, value, Failure or None]
+CANCEL: Final = 3  # cancels a DO, which still gets a response
 KEEP: Final = 5  # registers a connection: [type, fields]
 RELEASE: Final = 6  # the connection is no longer needed
 REACHED: Final = 7  # the response to REACH: [request number, value, Failure or None]
-CANCELLING: Final = 8  # The execution of a CALL is cancelled. The step may finish, but must not start.
 
 # ---- from a host
-RESULT: Final = 11  # a CALL or DO succeeded; with number 0, the package has loaded
-FAILED: Final = 12  # a CALL, a DO or loading failed: a Failure
-LATE: Final = 13  # The CALL did not start, because it was too late or its execution was cancelled.
-SAY: Final = 14  # [kind, arguments…] from a step; or an event from a trigger, and None at its end
+RESULT: Final = 11  # a DO succeeded; with number 0, the package has loaded
+FAILED: Final = 12  # a DO or loading failed: a Failure
+SAY: Final = 14  # an event from a trigger, and None at its end
 # a connection requests access: [request number, host, port] or [request number, path, None]
 REACH: Final = 15
 OPENED: Final = 16  # a connection opened (None) or failed (a Failure)
 
-FUNCTION_PREFIX: Final = "code:"
-"""Starts the step type in the `CALL` of a workflow function's turn (thaiyyal/workflows/turns.py)."""
-
 HEAD: Final = struct.Struct("<IBQ")
-CALL_HEAD: Final = struct.Struct("<Qd?")
-"""The header of a `CALL`.
-
-It holds the connection number (0 for none), the deadline for starting (`CLOCK_BOOTTIME`), and whether the step has
-classified values.
-"""
 
 body_bytes_max: Final = 63 * 1024 * 1024
-"""The size limit for the input and the result of a package step, and for a trigger event."""
+"""The size limit for the result of an operation, and for a trigger event."""
 unacknowledged_bytes_max: Final = 32 * 1024 * 1024
 """The size of unacknowledged events at which the host stops reading from a trigger."""
 message_values_max: Final = 600_000
@@ -74,20 +61,6 @@ class Failure(NamedTuple):
     retryable: bool = True
     type: str = "StepFailed"
     field: str = ""
-    retry_after_s: int = 0
-    in_doubt: bool | None = None  # whether a write may have taken effect; None if `code` decides
-
-
-class StepFacts(NamedTuple):
-    """See `StepContext`."""
-
-    execution_id: str
-    step_id: str
-    attempt: int
-    idempotency_key: str
-    traceparent: str
-    tracestate: str
-    heartbeat_details: object
 
 
 def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
@@ -99,7 +72,7 @@ def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
     start, end, size = 0, len(buffer), HEAD.size
     while end - start >= size:
         length, kind, number = HEAD.unpack_from(buffer, start)
-        if length > body_bytes_max + CALL_HEAD.size:
+        if length > body_bytes_max:
             raise ValueError(f"invalid frame length: {length} bytes")
         if end - start - size < length:
             break

@@ -28,7 +28,7 @@ import pathlib
 import sys
 import uuid
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from types import FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
@@ -51,15 +51,9 @@ _INTEGER_EXACT_MAX: Final = 2**53
 _SHOWN_AS_TEXT: Final = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, range)
 
 
-def replay(
-    declared: DeclaredWorkflow,
-    request: Mapping[str, Any],
-    *,
-    shows_tasks: bool,
-    prepare: Callable[[FunctionRun], object] = lambda run: None,
-) -> dict[str, Any]:
-    """Replay a function, and discard it. `prepare` is as for `TurnHandler`."""
-    run, failure = start_run(declared, request, lambda stream, text, fields: None, prepare)
+def replay(declared: DeclaredWorkflow, request: Mapping[str, Any], *, shows_tasks: bool) -> dict[str, Any]:
+    """Replay a function, and discard it."""
+    run, failure = start_run(declared, request, lambda stream, text, fields: None, lambda run: None)
     try:
         matches = {} if run.matched is None else {"matched": run.matched, "differs_at": run.differs_at}
         return matches | {

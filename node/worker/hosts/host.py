@@ -2,7 +2,7 @@
 
     requested ──► package installed ──► slot granted, started ──► ready ──► leaving: no new leases ──► gone
 
-Each user of a host holds a `HostLease`, from before the host is ready until that user's work ends.
+Each `HostOperation` holds a lease on its host, from before the host is ready until the operation ends.
 """
 
 from __future__ import annotations
@@ -18,11 +18,9 @@ import msgspec
 
 from node import clocks
 from node.authorization.step_evaluator import StepPermissions
-from node.worker.broker.access_broker import (
-    AccessSession,
-)
+from node.worker.broker.access_broker import AccessSession
 from node.worker.hosts.connection_table import ConnectionOwner, ConnectionTable
-from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+from node.worker.hosts.interfaces import HostFailed
 from node.worker.hosts.output_filter import TEXT_CHARS_MAX
 from node.worker.hosts.process import HostProcess
 from node.worker.messages import LogLine
@@ -35,6 +33,7 @@ from thaiyyal.host import wire
 
 if TYPE_CHECKING:
     from node.worker.connections.egress_proxy import EgressProxy
+    from node.worker.hosts.operations import HostOperation
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -45,77 +44,7 @@ class HostKey(NamedTuple):
     pin: str
     tenant: str
     rights: StepPermissions | None  # set if the host is sandboxed
-    group: int = (
-        0  # 0 for single operations, positive for triggers, negative for a package that is only being checked
-    )
-
-
-class HostLease:
-    """One use of a host by an operation of the node. `number` identifies it in frames."""
-
-    __slots__ = ("_deadline", "access_session", "handle", "host", "is_running", "number")
-
-    def __init__(
-        self, host: PackageHost, session: AccessSession | None, opened: DecryptedConnection | None
-    ) -> None:
-        self.host = host
-        self.access_session = session
-        self.number = next(host.numbers)
-        self.handle = (
-            None if opened is None or session is None else host.connections.handle_for(opened, session)
-        )
-        self.is_running = False  # The call was sent, and the host has not responded.
-        self._deadline: asyncio.TimerHandle | None = None
-        host.leases[self.number] = self
-
-    def on_ready(self) -> None:
-        """Handle the host becoming ready. Not called if it was ready when the lease was created."""
-
-    def on_frame(self, kind: int, body: bytes) -> None:
-        """Handle a frame of this call. Raises `ValueError` if the frame is invalid."""
-
-    def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
-        """Handle the host's exit, or its failure to start."""
-
-    def start_call(self, kind: int, body: bytes) -> None:
-        """Send the call, preceded by its connection if the host lacks it. The host must be ready."""
-        process, handle = self.host.process, self.handle
-        assert process is not None
-        if handle is not None:
-            self.host.has_secrets |= bool(handle.opened.secrets)
-            self.host.connections.send(handle)
-        self.is_running = True
-        process.send_frame(kind, self.number, body)
-
-    def stop(self, within_s: float) -> None:
-        """Cancel the call if it is running, and kill the host unless the call ends in `within_s`."""
-        if not self.is_running or self.host.process is None:
-            return
-        loop = asyncio.get_running_loop()
-        if self._deadline is None:
-            self.host.process.send_frame(wire.CANCEL, self.number)
-        elif self._deadline.when() <= loop.time() + within_s:
-            return
-        else:
-            self._deadline.cancel()
-        self._deadline = loop.call_later(within_s, self._on_stop_timeout)
-
-    def _on_stop_timeout(self) -> None:
-        if self.is_running:
-            self.host.kill("a call did not stop after it was cancelled")
-
-    def release(self) -> None:
-        """Release the lease, whose call must not be running. Idempotent."""
-        host = self.host
-        if host.leases.pop(self.number, None) is None:
-            return
-        if self._deadline is not None:
-            self._deadline.cancel()
-        host.used_at = clocks.awake()
-        if self.handle is not None:
-            self.handle.release()
-        if host.is_leaving and not host.leases:
-            host.owner.schedule_reconcile()
+    group: int = 0  # 0 for single operations, positive for triggers, negative for a description
 
 
 class HostOwner(ConnectionOwner, Protocol):
@@ -131,10 +60,8 @@ class PackageHost:
         self.key: Final = key
         self.owner: Final = owner
         self.numbers: Final = itertools.count(1)
-        self.leases: Final[dict[int, HostLease]] = {}
-        self.connections: Final = ConnectionTable(
-            owner, self._send_frame, is_sandboxed=key.rights is not None
-        )
+        self.leases: Final[dict[int, HostOperation]] = {}
+        self.connections: Final = ConnectionTable(owner, self.send_frame, is_sandboxed=key.rights is not None)
         self.folder: Path | None = None
         self.process: HostProcess | None = None
         self.error: HostFailed | None = None
@@ -197,8 +124,7 @@ class PackageHost:
 
     def _send_request(self, what: str) -> int:
         """Send a request that belongs to no lease, and return its number."""
-        assert self.process is not None
-        self.process.send_frame(wire.DO, number := next(self.numbers), pack([what, 0]))
+        self.send_frame(wire.DO, number := next(self.numbers), pack([what, 0]))
         return number
 
     def kill(self, reason: str) -> None:
@@ -239,8 +165,8 @@ class PackageHost:
         for task in self._tasks:
             task.cancel()
         for lease in list(self.leases.values()):
-            was_running, lease.is_running = lease.is_running, False
-            lease.on_gone(error, was_running=was_running)
+            lease.is_running = False
+            lease.end(error)
         self.owner.schedule_reconcile()
 
     # ---- messages from the host
@@ -316,6 +242,6 @@ class PackageHost:
         ]
         return running or self.connections.last_users()
 
-    def _send_frame(self, kind: int, number: int, body: bytes) -> None:
+    def send_frame(self, kind: int, number: int, body: bytes = b"") -> None:
         assert self.process is not None
         self.process.send_frame(kind, number, body)

@@ -9,11 +9,12 @@ from typing import Any, Final
 
 import msgspec
 
+from node import clocks
 from node.language import codec
 from node.language.errors import StepFailed
 from node.worker.broker.access_broker import AccessSession
 from node.worker.data_protection.redaction import ambiguous_match_text
-from node.worker.hosts.host import HostLease, PackageHost
+from node.worker.hosts.host import PackageHost
 from node.worker.hosts.interfaces import (
     AcknowledgementNotSent,
     DecryptedConnection,
@@ -33,7 +34,7 @@ answer_s_max: Final = 90.0
 _CLOSING_S: Final = 30.0
 
 
-class HostOperation(HostLease):
+class HostOperation:
     """A request from the node to a host, which is sent as soon as the host is ready."""
 
     def __init__(
@@ -44,14 +45,22 @@ class HostOperation(HostLease):
         what: str,
         *arguments: Any,
     ) -> None:
-        super().__init__(host, session, opened)
+        self.host = host
+        self.access_session = session
+        self.number = next(host.numbers)
+        self.handle = (
+            None if opened is None or session is None else host.connections.handle_for(opened, session)
+        )
+        self.is_running = False  # The request was sent, and the host has not responded.
+        self._deadline: asyncio.TimerHandle | None = None
+        host.leases[self.number] = self
         self.output_filter = host.connections.output_filter(self.handle, session)
         self._body = pack([what, 0 if self.handle is None else self.handle.number, *arguments])
         self._ended: Final = asyncio.Event()
         self._value: Any = None
         self._error: HostFailed | None = None
         if host.error is not None:
-            self._end(host.error)
+            self.end(host.error)
         elif host.is_ready:
             self.on_ready()
 
@@ -75,27 +84,42 @@ class HostOperation(HostLease):
 
     def abandon(self) -> None:
         """Cancel or release the operation, because nobody waits for it any more."""
-        if self.is_running:
-            self.stop(_CLOSING_S)
-        else:
-            self._end(None)
+        if not self.is_running:
+            self.end(None)
+        elif self._deadline is None:
+            self.host.send_frame(wire.CANCEL, self.number)
+            self._deadline = asyncio.get_running_loop().call_later(
+                _CLOSING_S, self.host.kill, "a call did not stop after it was cancelled"
+            )
 
     def on_ready(self) -> None:
-        self.start_call(wire.DO, self._body)
+        """Send the request, preceded by its connection if the host lacks it."""
+        if self.handle is not None:
+            self.host.has_secrets |= bool(self.handle.opened.secrets)
+            self.host.connections.send(self.handle)
+        self.is_running = True
+        self.host.send_frame(wire.DO, self.number, self._body)
 
     def on_frame(self, kind: int, body: bytes) -> None:
+        """Handle a frame of this operation. Raises `ValueError` if the frame is invalid."""
         if kind == wire.SAY:
             raise ValueError("unexpected message for this operation")
         self._value = unpack(body)
-        self._end(None if kind == wire.RESULT else self.output_filter.decode_failure(body))
+        self.end(None if kind == wire.RESULT else self.output_filter.decode_failure(body))
 
-    def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
-        self._end(error)
-
-    def _end(self, error: HostFailed | None) -> None:
+    def end(self, error: HostFailed | None) -> None:
+        """End the operation, which must not be running, and release its lease. Idempotent."""
         self._error = self._error or error
         self._ended.set()
-        self.release()
+        if self.host.leases.pop(self.number, None) is None:
+            return
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self.host.used_at = clocks.awake()
+        if self.handle is not None:
+            self.handle.release()
+        if self.host.is_leaving and not self.host.leases:
+            self.host.owner.schedule_reconcile()
         if self.access_session is not None:
             self.access_session.end()
 
@@ -175,8 +199,8 @@ class HostTriggerReader(HostOperation):
                 self.fail(error)
         self._changed.set()
 
-    def _end(self, error: HostFailed | None) -> None:
-        super()._end(error or HostFailed("the trigger is closed"))
+    def end(self, error: HostFailed | None) -> None:
+        super().end(error or HostFailed("the trigger is closed"))
         self._changed.set()
 
     def _read(self, body: bytes) -> TriggerItem:

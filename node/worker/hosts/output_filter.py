@@ -51,21 +51,6 @@ class HostOutputFilter:
         code, field = (_truncate(redactor.text(text)) for text in (failure.code, failure.field))
         return HostFailed(self.text(failure.message), code=code, field=field, retryable=failure.retryable)
 
-    def for_runner(self, kind: int, body: bytes) -> bytes:
-        """Redact the short secrets of other connections from an error or log line, before a runner gets it.
-
-        A runner that knew these secrets would also redact them from the result. Raises `ValueError` if the body is
-        neither an error nor a log line.
-        """
-        if not (short := self._short_in(body)):
-            return body
-        redactor = self._redactor_with(self.leak_detector.long_in(body, self._own) + short)
-        if kind == wire.FAILED:
-            failure = msgspec.convert(unpack(body), wire.Failure)
-            return pack(failure._replace(message=redactor.text(failure.message)))
-        what, stream, text, fields = msgspec.convert(unpack(body), tuple[str, str, str, dict[str, Any]])
-        return pack([what, stream, redactor.text(text), redactor.fields(fields)])
-
     def check_storable(self, what: str, text: str, fields: Mapping[str, Any]) -> None:
         """Raise `HostFailed` if a text that is stored verbatim contains a secret. `fields` are the trigger's."""
         found = [name for name, _ in self.leak_detector.long_in(pack(text), self._own)]

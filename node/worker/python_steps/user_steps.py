@@ -342,8 +342,8 @@ def step_function(declared: UserStepType, module_context: ModuleContext) -> Call
     return run_async if declared.is_async else run_now
 
 
-def to_step_failure(error: BaseException) -> StepFailed:
-    """Convert a function's exception to the language's error, and write its traceback to the attempt's log."""
+def to_step_failure(error: BaseException, log: Callable[..., None] | None = None) -> StepFailed:
+    """Convert a function's exception to the language's error, and write its traceback to `log` or the attempt's."""
     if isinstance(error, UserStepFailed):
         # An error that `ctx` raised is not the step's own report, and the step may have written before it.
         in_doubt = True if isinstance(error, BrokerRequestFailed) else reported_doubt(error)
@@ -365,7 +365,7 @@ def to_step_failure(error: BaseException) -> StepFailed:
         trace = trace.tb_next  # Only the user's own frames are useful.
     lines = traceback.format_exception(type(error), error, trace)
     text = "".join(lines).rstrip().split("\n")[-TRACEBACK_LINES_MAX:]
-    current_attempt.get().report_log("stderr", "\n".join(text), {})
+    (log or current_attempt.get().report_log)("stderr", "\n".join(text), {})
     message = str(error)[:_MESSAGE_CHARS_MAX] + missing_file_hint(error)
     return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind, in_doubt=True)
 

@@ -15,8 +15,9 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.timeout(240)
 
 SHOP = """
-    import asyncio, itertools, logging, sys
+    import asyncio, gc, itertools, logging, sys
     from thaiyyal import CallFailed, StepFailed, step_type, workflow
+    from thaiyyal.workflows.turns import TurnHandler
 
     @step_type("echo", effect="read")
     def echo(text: str) -> str:
@@ -32,8 +33,10 @@ SHOP = """
 
     @step_type("forget", effect="read")
     async def forget() -> None:
-        "Discard the suspended functions of this host, so that the next turn is a replay."
-        sys.modules["thaiyyal.host.functions"]._turns.discard_idle(0)
+        "Discard the suspended functions of this runner, so that the next turn is a replay."
+        for each in gc.get_objects():
+            if type(each) is TurnHandler:
+                each.discard_idle(0)
 
     async def spread(ctx, who, replays, fails=True):
         "Put a value into every place that a function can reach, long after the function has read it."

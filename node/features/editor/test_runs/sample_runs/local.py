@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -23,7 +23,7 @@ from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.planning.verdicts import FinishedSampleRun, SampleVerdict, build_verdict
 from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run
 from node.language import codec
-from node.language.definition import Definition, LoadError
+from node.language.definition import LoadError
 from node.language.loading import loader
 from node.language.messages import SegmentResult, Task
 from node.language.mocks.provided_results import PREFIX
@@ -31,15 +31,19 @@ from node.language.mocks.sample_steps import SAMPLE, SAMPLE_ID
 from node.language.packages.pins import NO_PACKAGES, Packages
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment
-from node.language.steps.base import Services, Step, StepType
+from node.language.steps.base import Services, StepType
 from node.language.steps.registry import LEVEL1
-from node.language.values import Value
 
 sample_run_s_max: Final = 300.0
 """The time after which the run fails with `timeout`. It is checked between steps."""
 
-PackageHosts = AbstractAsyncContextManager[Callable[[Step, Sequence[Value]], Awaitable[Value]] | None]
-"""Starts and stops the processes that run the steps of packages, and provides `Services.call_package`."""
+
+class PackageWorkers(Protocol):
+    """Runs the tasks that have steps of packages, and enforces their time limits."""
+
+    def takes(self, task: Task) -> bool: ...
+
+    async def run(self, task: Task) -> SegmentResult: ...
 
 
 def run_sample(
@@ -49,13 +53,15 @@ def run_sample(
     step_types: Mapping[str, StepType] = NO_TYPES,
     before_task: Callable[[Task], None] = lambda task: None,
     packages: Packages = NO_PACKAGES,
-    hosts_for: Callable[[Definition], PackageHosts] = lambda definition: nullcontext(),
+    workers_for: Callable[[Plan], AbstractAsyncContextManager[PackageWorkers | None]] = lambda plan: (
+        nullcontext()
+    ),
 ) -> SampleVerdict:
     """Run the workflow on the sample and return the verdict. Blocks, using its own event loop.
 
     `workflow` is JSON text or parsed JSON. `step_types` holds the Python steps, of which only the pure ones run.
     `before_task` is called before each task, in the context where its steps run. The pure steps of `packages` run
-    too, in the hosts that `hosts_for` provides.
+    too, in the workers that `workers_for` provides.
 
     Raises `LoadError` if the workflow or the sample is invalid.
     """
@@ -71,21 +77,30 @@ def run_sample(
         raise LoadError(f"the values of the sample cannot be serialized: {error}", code="too_large") from None
     services = Services(now=lambda: datetime.now(UTC), step_types=step_types)
 
-    async def run_with_hosts() -> FinishedSampleRun:
-        async with hosts_for(plan.definition) as call_package:
-            return await _run(plan, inputs, replace(services, call_package=call_package), before_task)
+    async def run_with_workers() -> FinishedSampleRun:
+        async with workers_for(plan) as workers:
+            return await _run(plan, inputs, services, before_task, workers)
 
-    return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], asyncio.run(run_with_hosts()))
+    return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], asyncio.run(run_with_workers()))
 
 
 async def _run(
-    plan: Plan, inputs: bytes, services: Services, before_task: Callable[[Task], None]
+    plan: Plan,
+    inputs: bytes,
+    services: Services,
+    before_task: Callable[[Task], None],
+    workers: PackageWorkers | None,
 ) -> FinishedSampleRun:
     results: dict[tuple[str, tuple[int, ...]], bytes] = {}
 
+    def is_for_workers(task: Task) -> bool:
+        return workers is not None and workers.takes(task)
+
     async def run_task(task: Task) -> SegmentResult:
         before_task(task)
-        result = await run_segment(plan, task, services)
+        result = await (
+            workers.run(task) if workers and is_for_workers(task) else run_segment(plan, task, services)
+        )
         results.update({(plan.steps[at].id, task.path): value for at, value in result.outputs.items()})
         return result
 
@@ -95,5 +110,6 @@ async def _run(
     compiled = CompiledDefinition(
         plan.hash, plan.definition.canonical, control, msgspec.msgpack.encode(control), "", None
     )
-    x = await InProcessEngine(schema(), compiled, run_task, SystemClock()).run(SAMPLE_ID, inputs)
+    engine = InProcessEngine(schema(), compiled, run_task, SystemClock(), limits_own_time=is_for_workers)
+    x = await engine.run(SAMPLE_ID, inputs)
     return read_finished_run(view_of(x, control, nobody_runs, steps=True), results, codec.decode)
