@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from copy import deepcopy
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from typing import Any, Final, NoReturn, TypeVar
 
 import msgspec
@@ -22,6 +22,8 @@ from node.language import codec
 from node.language.errors import StepFailed
 from node.language.messages import SegmentResult, Task, try_number_of
 from node.language.mocks.sample_steps import sample_link
+from node.language.packages.connection_calls import check_call
+from node.language.packages.step_data import uses_existing_connection
 from node.language.plan import Plan
 from node.language.runtime.executor import run_segment
 from node.language.spelling import likely_spelling
@@ -29,12 +31,14 @@ from node.language.steps import base
 from node.language.v2.expressions.scope import SampleSecrets
 from node.language.v2.steps.http_response_bodies import body_value
 from node.language.values import Value
+from node.worker.python_steps.connection_calls import run_call
 from node.worker.python_steps.user_steps import from_result, to_plain, to_step_failure
 from pytest_thaiyyal.catalog import MOCKED_CHILD, Catalog, compile_workflow, mocked_child_definition
 from pytest_thaiyyal.functions import FunctionHost, print_log
 from pytest_thaiyyal.mocks import Call, HttpResponse, Mock, fail
 from pytest_thaiyyal.world import World, complete
 from thaiyyal import step_types, workflows
+from thaiyyal.contract.existing_connections import ConnectionCall
 from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import own_context
@@ -116,6 +120,10 @@ class TaskRunner:
                 ) from None
 
         loop = self._loop = self._loop or asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        if (
+            loop.get_loop().is_running()
+        ):  # An async step waits for the async mock of a call on its connection.
+            return _outside_event_loop(lambda: asyncio.run(limited()))
         return _outside_event_loop(lambda: loop.run(limited(), context=own_context()))
 
     def close(self) -> None:
@@ -138,7 +146,7 @@ class _TaskRun:
         self._now = datetime.fromtimestamp(runner.world.now, UTC)
 
     def result(self) -> SegmentResult:
-        services = base.Services(
+        services = self._services = base.Services(
             settings=_SETTINGS,
             now=lambda: self._now,
             http=self._send,
@@ -181,13 +189,14 @@ class _TaskRun:
         parameters = self._plan.definition.step_types[name].parameters
         assert parameters is not None
         declared = step_types.registered().get(name)
-        own = None if parameters.connection or bundled.for_step_type(name) else declared
+        opens_connection = parameters.connection and not uses_existing_connection(parameters)
+        own = None if opens_connection or bundled.for_step_type(name) else declared
         if declared is not None and (own is not None or step.is_exact):
             reader = replace(declared, function=_argument_reader(declared.function))
             arguments = self._invoke(
                 lambda: call_step(reader, given, deepcopy(data), None, ctx, exact=step.is_exact)
             )
-            if own is None and "connection" in data:
+            if parameters.connection and "connection" in data:
                 arguments["connection"] = data["connection"]
         elif given and parameters.input_field:
             arguments = {
@@ -211,6 +220,24 @@ class _TaskRun:
             else self._invoke(lambda: step_result(declared, result, exact=step.is_exact)),
         )
 
+    def _call_connection(self, step_id: str, request: bytes) -> Future[bytes]:
+        """Answer a call on an existing connection with the mock of its step type."""
+        done = Future[bytes]()
+        try:
+            done.set_result(complete(run_call(self._services, self._call_integration, step_id, request)))
+        except step_types.StepFailed as error:
+            done.set_exception(error)
+        return done
+
+    async def _call_integration(self, step_id: str, made: ConnectionCall, fields: dict[str, Value]) -> Value:
+        if integration := bundled.for_connection_type(made.type):
+            check_call(integration.description, made, fields)
+        call = self._record(made.step_type, step_id, to_plain(fields))
+        if (mock := self._runner.mocks.get(call.name)) is None:
+            self._fail_unmocked(call, f"runs the integration step {call.name}")
+        ctx = replace(self._context(step_id, [], call.arguments), idempotency_key=made.idempotency_key)
+        return self._value(call.name, self._respond(mock, call, ctx))
+
     def _mocked_child(self, inputs: dict[str, Any], ctx: Context) -> Value:
         workflow_id = self._workflow_id
         call = Call(
@@ -225,7 +252,7 @@ class _TaskRun:
     async def _send(self, request: base.HttpRequest) -> base.HttpResponse:
         """Implement `Services.http`."""
         steps = [self._plan.steps[index] for index in self._plan.segments[self._task.segment].steps]
-        step_id = next(step.id for step in reversed(steps) if step.type == "http")
+        step_id = next((step.id for step in reversed(steps) if step.type == "http"), steps[-1].id)
         arguments = {"method": request.method, "url": request.url, "headers": dict(request.headers)}
         call = self._record("http", step_id, {**arguments, "body": _request_body(request)})
         mock = self._mock(step_id, "http")
@@ -269,6 +296,7 @@ class _TaskRun:
             heartbeat_details=heartbeats[-1] if heartbeats else None,
             heartbeats=heartbeats,
             secrets=SampleSecrets(self._runner.secrets),
+            call_connection=partial(self._call_connection, step_id),
         )
 
     def _record(self, name: str, step_id: str, arguments: dict[str, Any]) -> Call:
@@ -309,8 +337,11 @@ class _TaskRun:
         return from_result(result, f"step type {name}")
 
 
+@dataclass(kw_only=True)
 class _StepContext(Context):
     """The `ctx` of a step. It prints its log lines, and its tokens are placeholders."""
+
+    call_connection: Callable[[bytes], Future[bytes]]
 
     def log(self, message: str, /, **fields: Any) -> None:
         print_log("log", log_text(message), log_fields(fields))

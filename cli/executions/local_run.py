@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 from msgspec import json as msgspec_json
@@ -19,7 +19,7 @@ from cli.common import exits
 from cli.common.options import input_options_hint
 from cli.executions.local_access import LocalAccess, missing_secret_message, needs_node_message
 from cli.executions.local_packages import LocalPackages, unavailable_pin_message
-from cli.executions.local_workers import LocalWorkers, local_settings
+from cli.executions.local_workers import LocalWorkers, existing_connection_type, local_settings
 from cli.project.layout import Project, find_project
 from cli.ui.output import abbreviate_list, meters_text, note
 from cli.ui.wait_notices import waiting_for
@@ -38,6 +38,7 @@ from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
 from node.execution_duration import duration_s
 from node.features import schema
+from node.features.integrations.sources import bundled
 from node.language import codec
 from node.language.analysis.lint import lint_workflow
 from node.language.analysis.mistakes import find_mistakes
@@ -116,7 +117,11 @@ def run_locally(
         raise _load_error(origin, error) from None
     check_plan(origin, plan)
     run: Callable[[Services, LocalAccess, _Metered, LocalWorkers], Coroutine[Any, Any, Execution]]
-    if definition.level == 1 and not definition.packages:
+    connection_types = {existing_connection_type(definition, step) for step in definition.steps} - {""}
+    called = {
+        each.pin: each.description for each in map(bundled.for_connection_type, connection_types) if each
+    }
+    if definition.level == 1 and not definition.packages and not connection_types:
         run = partial(_run_v1, definition, inputs)
     else:
         try:
@@ -154,13 +159,13 @@ def run_locally(
         )
         try:
             async with LocalWorkers(
-                plan, packages, folders, access, pool_settings, metered.append
+                plan, {**packages, **called}, folders, access, pool_settings, metered.append
             ) as workers:
                 return await run(services, access, metered, workers)
         finally:
             await client.close()
 
-    with local_packages.installed(definition.packages) as folders:
+    with local_packages.installed({*definition.packages, *called}) as folders:
         return asyncio.run(run_with_services(folders))
 
 
@@ -367,6 +372,9 @@ class _LocalAttempt:
 
     async def await_answer(self, step: str, what: str, thing: str) -> Any:
         return self.ask(step, what, thing)
+
+    def call_connection(self, step: str, request: bytes) -> NoReturn:
+        raise StepFailed("a test run has no connections: mock this step", code="needs_node", retryable=False)
 
     def secret(self, step: str, name: str) -> Any:
         if not self._has_secrets:  # The results of a test run are not redacted.

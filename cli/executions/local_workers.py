@@ -15,11 +15,14 @@ from cli.executions.local_access import LocalAccess, missing_secret_message, nee
 from node.coordinator.interface.resources import HTTP
 from node.errors import ThaiyyalError
 from node.features.integrations.sources import bundled
+from node.language.definition import Definition
 from node.language.errors import StepFailed
 from node.language.messages import SegmentResult, StepError, Task
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.pins import Packages
+from node.language.packages.step_data import uses_existing_connection
 from node.language.plan import Plan
+from node.language.steps.base import Step
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.connections.authorizer import EgressAuthorizer
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
@@ -57,7 +60,7 @@ class LocalWorkers:
         self._outcomes: dict[TaskKey, asyncio.Future[TaskOutcome]] = {}
         broker = _LocalBroker(self)
         self._egress = EgressAuthorizer(broker, settings)
-        hosts = HostManager(settings, broker, self)
+        hosts = self._hosts = HostManager(settings, broker, self)
         hosts.use_packages(self)
         hosts.use_connections(self)
         self._pool = WorkerPool(
@@ -81,10 +84,11 @@ class LocalWorkers:
         await self._pool.close()
 
     def takes(self, task: Task) -> bool:
-        """Return whether the task has a step of a package. The pool enforces the time limit of such a task."""
-        plan = self._plan
+        """Return whether the task has a step of a package or with a connection. The pool enforces its time limit."""
+        definition, steps = self._plan.definition, self._plan.steps
         return any(
-            plan.definition.package_of(plan.steps[at].step) for at in plan.segments[task.segment].steps
+            definition.package_of(steps[at].step) or existing_connection_type(definition, steps[at].step)
+            for at in self._plan.segments[task.segment].steps
         )
 
     async def run(self, task: Task) -> SegmentResult:
@@ -121,6 +125,10 @@ class LocalWorkers:
             connection = self.opened(session.tenant, resource)
             client = http_type.client_of(connection)
             return client.base_url, dict(client.headers), http_type.secrets_of(connection)
+        if what == "call":
+            from node.features.integrations.connections.step_calls import serve_call
+
+            return await serve_call(self._hosts, self._package_with, session, step, resource)
         if what == "fared":
             return None
         if what != "secret" or not self._has_secrets:
@@ -169,6 +177,10 @@ class LocalWorkers:
     async def folder(self, pin: str) -> Path:
         return self._folders[pin]
 
+    async def _package_with(self, connection_type: str) -> PackageDescription | None:
+        installed = (self._packages[pin] for pin in self._folders)
+        return next((each for each in installed if connection_type in each.connections), None)
+
     # ---- ConnectionProvider
 
     def opened(self, tenant: str, name: str) -> DecryptedConnection:
@@ -207,6 +219,12 @@ class LocalWorkers:
 
     def tell(self, connection: DecryptedConnection, error: HostFailed | None) -> None:
         """Do nothing, because the step reports the error."""
+
+
+def existing_connection_type(definition: Definition, step: Step) -> str:
+    """Return the type of the existing connection that a Python step makes calls on, or ""."""
+    own = definition.parameters_of(step)
+    return own[1].connection if own is not None and uses_existing_connection(own[1]) else ""
 
 
 def local_settings(modules: Iterable[str], **settings: Any) -> WorkerSettings:

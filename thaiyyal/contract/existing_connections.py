@@ -162,7 +162,7 @@ class HttpConnection(ExistingConnection, type="http"):
     """A connection of the built-in type `http`."""
 
     def request(self, method: str, url: str, **options: Unpack[HttpOptions]) -> HttpResult:
-        """Send a request to a path below the base URL. A status that is not expected (default: 2xx) raises `StepFailed`."""
+        """Send a request to a path below the base URL. An unexpected status raises `StepFailed`."""
         found = self.call("http", method=method, url=url, **options)
         return HttpResult(found["status"], found["headers"], found["body"])
 

@@ -12,14 +12,15 @@ from typing import Any, Final
 
 from thaiyyal.contract import triggers
 from thaiyyal.contract.introspection import describe_all
-from thaiyyal.contract.invocation import call_trigger, list_partitions
+from thaiyyal.contract.invocation import call_trigger, list_partitions, run_step_function
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
 from thaiyyal.host.channel import NodeChannel, pack_body, pack_failure
-from thaiyyal.host.shared_connections import SharedConnection, closing_tasks, use_connection
+from thaiyyal.host.shared_connections import SharedConnection, close_all, use_connection
 from thaiyyal.host.trigger_readers import HostTriggerReader
-from thaiyyal.step_types import StepFailed
+from thaiyyal.step_types import StepFailed, registered
+from thaiyyal.testing import Context
 
 _READ_BYTES: Final = 64 * 1024
 
@@ -90,6 +91,9 @@ class HostServer:
                 return self._metadata | describe_all()
             case ["test"]:
                 return str(await connection.test())
+            case ["step", name, fields, facts]:
+                own = Context(**facts, data=fields)
+                return [await run_step_function(registered()[name], [], fields, connection, own), own.meters]
             case ["partitions", name, fields]:
                 return await list_partitions(triggers.registered()[name], fields, connection)
             case ["read", name, fields, partition, position, context]:
@@ -111,9 +115,7 @@ class HostServer:
                 with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
                     return _inspect_function(operation, name, *rest)
             case ["close"]:
-                for shared in self._connections.values():
-                    shared.release()
-                await asyncio.gather(*closing_tasks, return_exceptions=True)
+                await close_all(self._connections.values())
         return None  # also the response to a "ping"
 
 

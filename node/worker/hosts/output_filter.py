@@ -49,7 +49,9 @@ class HostOutputFilter:
         """Decode and redact a failure. Raises `ValueError` if the body is not a `wire.Failure`."""
         failure, redactor = msgspec.convert(unpack(body), wire.Failure), self.redactor_for(body)
         code, field = (_truncate(redactor.text(text)) for text in (failure.code, failure.field))
-        return HostFailed(self.text(failure.message), code=code, field=field, retryable=failure.retryable)
+        error = HostFailed(self.text(failure.message), code=code, field=field, retryable=failure.retryable)
+        error.retry_after_s = failure.retry_after_s
+        return error
 
     def check_storable(self, what: str, text: str, fields: Mapping[str, Any]) -> None:
         """Raise `HostFailed` if a text that is stored verbatim contains a secret. `fields` are the trigger's."""

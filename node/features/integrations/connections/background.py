@@ -12,6 +12,7 @@ from node.features.integrations.connections.http_requests import HttpConnectionP
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker
 from node.features.integrations.connections.provider import NodeConnectionProvider
 from node.features.integrations.connections.step_calls import serve_call
+from node.language.packages.descriptions import PackageDescription
 
 
 class ConnectionService(BackgroundService):
@@ -25,8 +26,15 @@ class ConnectionService(BackgroundService):
         http_provider = HttpConnectionProvider(node.access_broker, provider, self.errors)
         node.access_broker.register_provider("client", http_provider.client)
         node.access_broker.register_provider("fared", http_provider.record_outcome)
-        node.access_broker.register_provider("call", partial(serve_call, node))
+        node.access_broker.register_provider(
+            "call", partial(serve_call, node.hosts, partial(_package_of, node))
+        )
         node.hosts.use_connections(provider)
 
     async def run(self) -> None:
         await self.errors.run()
+
+
+async def _package_of(node: NodeContext, type_name: str) -> PackageDescription | None:
+    known = node.catalog.known.newest("connections").get(type_name)
+    return known or (await node.catalog.shelf()).newest("connections").get(type_name)

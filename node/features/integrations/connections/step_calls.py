@@ -8,11 +8,11 @@ The calling step is subject to the same policies and address checks as a step of
 from __future__ import annotations
 
 import math
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
 
-from node.cluster.background import NodeContext
 from node.language import codec
 from node.language.errors import StepFailed
 from node.language.packages.connection_calls import check_call
@@ -20,13 +20,19 @@ from node.language.packages.descriptions import PackageDescription
 from node.worker.broker.access_broker import AccessSession, StepRefused
 from node.worker.data_protection.redaction import ambiguous_match_text
 from node.worker.hosts.interfaces import HostFailed
+from node.worker.hosts.manager import HostManager
 from node.worker.hosts.operations import HostOperation
 from node.worker.python_steps.user_steps import from_result
 from thaiyyal.contract.existing_connections import ConnectionCall
 from thaiyyal.contract.serialization import pack, unpack
 
+PackageFinder = Callable[[str], Awaitable[PackageDescription | None]]
+"""Returns the newest package that defines a connection type."""
 
-async def serve_call(node: NodeContext, session: AccessSession, step: str, request: str) -> list[Any]:
+
+async def serve_call(
+    hosts: HostManager, package_of: PackageFinder, session: AccessSession, step: str, request: str
+) -> list[Any]:
     """Return the encoded result or the failure of a call, its meters, and the hosts that its connection uses."""
     operation: HostOperation | None = None
     result, failure, meters = b"", None, dict[str, float]()
@@ -36,13 +42,17 @@ async def serve_call(node: NodeContext, session: AccessSession, step: str, reque
             raise StepRefused(
                 f"step {session.name(step)} does not use the connection {call.connection[:100]}"
             )
-        opened = node.hosts.authorized_connection(session, call.connection, call.type)
-        package = await _package_of(node, call.type)
+        opened = hosts.authorized_connection(session, call.connection, call.type)
+        if (package := await package_of(call.type)) is None:
+            text = (
+                f"no integration has the connection type {call.type}; see `thaiyyal-node integrations list`"
+            )
+            raise HostFailed(text, code="package_missing")
         fields = call.fields | {"connection": call.connection}
         check_call(package, call, from_result(fields, call.step_type))
         context = {"execution_id": session.key[0], "step_id": step, "attempt": call.attempt}
         context["idempotency_key"] = call.idempotency_key
-        operation = node.hosts.start_step(package.pin, session, opened, call.step_type, fields, context)
+        operation = hosts.start_step(package.pin, session, opened, call.step_type, fields, context)
         # The end of the attempt cancels this, so the step's own timeout applies.
         value, meters = await operation.result(tuple[Any, dict[str, float]], math.inf)
         result = _redacted(operation, value, f"the result of {call.step_type}")
@@ -52,7 +62,7 @@ async def serve_call(node: NodeContext, session: AccessSession, step: str, reque
         failure = error.text, error.code, error.retryable, 0
     handle = operation and operation.handle
     if handle is not None:
-        handle.report_endpoints(node.access_broker, session)
+        handle.report_endpoints(hosts.access_broker, session)
     return [result, failure, meters, [host for host, _ in handle.reached] if handle else []]
 
 
@@ -61,16 +71,6 @@ def _decode(request: str) -> ConnectionCall:
         return msgspec.convert(unpack(request.encode("latin-1")), ConnectionCall)
     except ValueError as error:
         raise StepRefused(f"the call on the connection is invalid: {error}") from None
-
-
-async def _package_of(node: NodeContext, type_name: str) -> PackageDescription:
-    """Return the newest package that defines a connection type."""
-    package = node.catalog.known.newest("connections").get(type_name)
-    package = package or (await node.catalog.shelf()).newest("connections").get(type_name)
-    if package is None:
-        text = f"no integration has the connection type {type_name}; add it with `thaiyyal-node integrations add`"
-        raise HostFailed(text, code="package_missing")
-    return package
 
 
 def _redacted(operation: HostOperation, value: Any, what: str) -> bytes:
