@@ -137,7 +137,7 @@ def run_step(running, step, policy=(), **data):
 
 def test_a_workflow_function_calls_steps_that_use_connections(shop):
     with shop.client() as client:
-        assert client.run("sale", {"item": "pen"}).final_output == SOLD
+        assert client.run(workflow_id="sale", inputs={"item": "pen"}).final_output == SOLD
 
 
 def test_a_local_run_uses_the_connections_of_the_project(shop):

@@ -100,6 +100,7 @@ def pack_failure(error: BaseException) -> bytes:
     kind = type(error).__name__
     if isinstance(error, StepFailed):
         found = Failure(str(error.message), str(error.code), bool(error.retryable))
+        found = found._replace(retry_after_s=error.retry_after_s)
         if isinstance(error, ConnectionFailed):
             found = found._replace(type=ConnectionFailed.__name__, field=str(error.field))
     elif isinstance(error, MemoryError):

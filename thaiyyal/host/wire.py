@@ -61,6 +61,7 @@ class Failure(NamedTuple):
     retryable: bool = True
     type: str = "StepFailed"
     field: str = ""
+    retry_after_s: int = 0
 
 
 def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
