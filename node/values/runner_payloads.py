@@ -60,14 +60,18 @@ class PayloadExchange(ABC):
             return task
         return replace(
             task,
-            inputs={step: replace_references(value, self._read) for step, value in task.inputs.items()},
+            inputs={step: self.resolve(value) for step, value in task.inputs.items()},
             context=self._resolve_value(task.context),
             item=self._resolve_value(task.item),
             resume=self._resolve_value(task.resume),
         )
 
+    def resolve(self, value: bytes) -> bytes:
+        """Return an encoded value with each reference replaced by its value. Raises PayloadLost."""
+        return replace_references(value, self._read)
+
     def _resolve_value(self, value: bytes | None) -> bytes | None:
-        return None if value is None else replace_references(value, self._read)
+        return None if value is None else self.resolve(value)
 
     def _read(self, reference: PayloadReference) -> bytes:
         manifest = decode_manifest(self.read_object(reference.hash))

@@ -95,6 +95,7 @@ class FunctionRun:
         self.failure: StepFailed | None = None
         self.failed_at = 0
         self._mismatch = ""
+        self._load_error: Exception | None = None
         self._refusals = 0
         self._is_abandoned = self._is_cancelled = self._has_returned = self._has_cancelled_calls = False
         self.main: asyncio.Task[None] | None = None
@@ -128,6 +129,7 @@ class FunctionRun:
         patches, needs_watch = imported_names(self.sites)
         watch = watcher(self.loop, self._forbid) if needs_watch and self.version > 1 else None
         with Guards(self.loop, self._interrupt, patches, watch) as guards:
+            self._guards = guards
             if self.main is None:
                 self.main = self.loop.create_task(self._run(make_context(self)), context=self.context)
                 self._run_until_idle()
@@ -136,7 +138,7 @@ class FunctionRun:
                 self.received += 1
                 self.loop.now = max(self.loop.now, at - self.started_at)
                 self.activity.next_event()
-                self._receive(kind, number, value)
+                self._receive(kind, number, guards.load(value) if callable(value) else value)
                 self._run_until_idle()
         self._log = None
 
@@ -179,6 +181,8 @@ class FunctionRun:
                 self.activity.is_ending = True
                 main.cancel()
                 self.loop.run_until_idle()
+        if self._load_error is not None:
+            raise self._load_error
         if not self.outcome and not self._mismatch and not self.open:
             text = (
                 "the function waits for something that can never happen, because none of its calls is running"
@@ -254,8 +258,9 @@ class FunctionRun:
         step, number = undo_id(site) if site.method == "undo" else site.id, self.calls
         if number >= len(self._recorded):
             self.new_calls.append([step, arguments, location, self.received])
-        elif not self._repeats(self._recorded[number], step, arguments):
-            now, before = describe_call(step, arguments), describe_call(*self._recorded[number][:2])
+        elif not self._repeats(recorded := self._recorded_call(number), step, arguments):
+            self._recorded[number] = recorded
+            now, before = describe_call(step, arguments), describe_call(*recorded[:2])
             same = next((at for at, char in enumerate(now) if before[at : at + 1] != char), 0)
             self._differs(location, f"its call {number} is now {excerpt(now, same)}", number, same)
             raise _Abandoned
@@ -263,6 +268,17 @@ class FunctionRun:
             self.matched.append([step, location])
         self.calls += 1
         return number
+
+    def _recorded_call(self, number: int) -> list[Any]:
+        """Return a call of the history. If its arguments cannot be loaded, the turn fails, and not the function."""
+        recorded = self._recorded[number]
+        if not callable(recorded[1]):
+            return recorded
+        try:
+            return [recorded[0], self._guards.load(recorded[1]), *recorded[2:]]
+        except Exception as error:
+            self._load_error, self._is_abandoned, self.loop.is_stopped = error, True, True
+            raise _Abandoned from None
 
     def _repeats(self, recorded: list[Any], step: str, arguments: dict[str, Any]) -> bool:
         is_same_step = recorded[0] == step or self.matched is not None
@@ -426,7 +442,9 @@ class FunctionRun:
         self._mismatch = f"{location}: {NOT_DETERMINISTIC}: {text}"
         if number is not None and number < len(self._recorded):
             step, arguments, recorded_at, _ = self._recorded[number]
-            recorded = excerpt(describe_call(step, arguments), position)
+            recorded = (
+                f"{step}(…)" if callable(arguments) else excerpt(describe_call(step, arguments), position)
+            )
             self._mismatch += f", but the history has {recorded} from {recorded_at}"
 
     # ---- logs

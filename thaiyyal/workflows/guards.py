@@ -199,10 +199,20 @@ class Guards:
         self._loop, self._interrupt, self._watch = loop, interrupt, watch
         self._patches = [*_patches(), *patches]
         self._since: tuple[float, float] | None = None
+        self._is_loading = False
 
     def progress(self) -> None:
         """Restart the time limits."""
         self._since = None
+
+    def load(self, deferred: Callable[[], Any]) -> Any:
+        """Load a value of the history. That is not the function's code, so no guard or time limit applies."""
+        self._is_loading = True
+        try:
+            with unguarded():
+                return deferred()
+        finally:
+            self._since, self._is_loading = None, False
 
     def __enter__(self) -> Guards:
         self._outer_loop = outer = _running_loop()
@@ -248,7 +258,8 @@ class Guards:
             asyncio._enter_task(self._outer_task.get_loop(), self._outer_task)
 
     def _check(self, _: int, frame: FrameType | None) -> None:
-        if self._timer is None:  # A signal that was pending at the exit must not start the timer again.
+        # A signal that was pending at the exit must not start the timer again.
+        if self._timer is None or self._is_loading:
             return
         now = time.thread_time(), _monotonic()
         since = self._since = self._since or now

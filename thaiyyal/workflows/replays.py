@@ -36,12 +36,15 @@ def start_run(
         return run, None
 
     usual, *others = (CURRENT, NATIVE, OLDEST) if request.get("version", 1) > 1 else (NATIVE, OLDEST, CURRENT)
-    unchanged = (
-        pack({**request, "calls": ()}) if request["calls"] else b""
-    )  # The function may modify its values.
+    events = request["events"]
+    loaded = [None if callable(event[3]) else event for event in events]
+    # The function may modify its values.
+    unchanged = pack({**request, "calls": (), "events": loaded}) if request["calls"] else b""
     first, error = attempt(request, usual)
     for rules in others if error is not None and unchanged and first.loop.depends_on_rules else ():
-        run, other_error = attempt(unpack(unchanged) | {"calls": request["calls"]}, rules)
+        again = unpack(unchanged) | {"calls": request["calls"]}
+        again["events"] = [copy or event for copy, event in zip(again["events"], events, strict=True)]
+        run, other_error = attempt(again, rules)
         if other_error is None:
             first.discard()
             return run, None

@@ -21,6 +21,8 @@ Without a session, it also has `version` (that of the `code` step), `inputs`, `e
 - `retried`: the calls that had failed before the execution was retried.
 - `python`: that of the latest response, or "" if it was not recorded.
 
+In a large history, a function that loads it may replace the value of an event, or the arguments of a call.
+
 The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
 commands, and none of its calls is running, the response is `{"result": …}` or a failure. Otherwise it has:
 

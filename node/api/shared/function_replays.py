@@ -37,7 +37,7 @@ from node.values.credentials import Credentials
 from node.values.encrypted_format import from_store
 from node.values.encryption import NO_ENCRYPTION, DecryptionFailed
 from node.values.fields import Value
-from node.values.references import array_of, find_references, replace_references
+from node.values.references import array_of, find_references, full_size, replace_references
 from node.worker.hosts.interfaces import HostFailed
 from node.worker.python_steps.user_steps import to_plain
 
@@ -47,6 +47,8 @@ if TYPE_CHECKING:
 
 replays_max: Final = 2
 """The number of concurrent replays. Others wait."""
+replayed_bytes_max: Final = 62 * 1024 * 1024
+"""The size of the inputs and the history, which the leader holds in memory and sends to the host in one message."""
 DATA_ERASED: Final = "data_erased"
 
 
@@ -120,6 +122,11 @@ class FunctionReplayer:
         """
         assert x.calls is not None
         stored = array_of([x.context or codec.encode({}), replace(x.calls, session=None).turn_input()])
+        if (size := await offload_if_large(len(stored), partial(full_size, [stored]))) > replayed_bytes_max:
+            raise Conflict(
+                f"the inputs and the history of the function have {size} bytes, but only {replayed_bytes_max} can be "
+                "replayed to inspect, fork or migrate it (limit: replayed_bytes_max)"
+            )
         packages = self._leader.state.packages.catalog
         pinned = {pin: packages[pin] for pin in pins_in(definition) if pin in packages}
         async with self._slots:

@@ -2,6 +2,7 @@
 
 from node.coordinator.run.approvals.initiators import initiator_of
 from node.coordinator.run.calls.events import calls_max
+from node.coordinator.run.calls.history_size import history_bytes_max, inline_size
 from node.coordinator.run.calls.rewind import reopened_by_retry, rewound, why_not_rewound
 from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.interventions.operation_rules import (

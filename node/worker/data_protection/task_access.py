@@ -11,6 +11,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
+from itertools import chain
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from node.language.plan import Plan
 from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
 from node.language.steps import uris
 from node.values.credentials import NO_CREDENTIALS, Credentials, may_have_credentials
+from node.values.deferred_history import DeferredHistory
 from node.values.encryption import Encryptor, TenantEncryptor
 from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
 from node.values.references import REFERENCE_MARKER
@@ -53,6 +55,7 @@ class TaskAccess:
         "_level",
         "_redactor",
         "_tokens",
+        "history",
         "links",
         "secrets",
         "tenant",
@@ -72,6 +75,7 @@ class TaskAccess:
         `links` creates signed links to the execution. `transform` is given if the execution has its own keys.
         """
         self.transform = transform
+        self.history: DeferredHistory | None = None
         self.tenant = tenant
         self.links = links
         self._encryptor = encryptor
@@ -108,6 +112,14 @@ class TaskAccess:
                 self._redactor = Redactor(self._hidden, self._tokens)
             self._tokens.add(token)
 
+    def defer_history(self, task: Task, resolve: Callable[[bytes], bytes]) -> Task:
+        """Return a turn without its offloaded values, which `history` then loads. Call before `decrypt_task`."""
+        decrypt = self.decrypt_value if self.transform is None else self.transform.decrypt_deferred
+        self.history = DeferredHistory(task.resume or b"", lambda value: decrypt(resolve(value)))
+        for _ in self.history.values() if self.transform is not None else ():
+            pass  # The transform learns their data classes.
+        return replace(task, resume=self.history.turn_input)
+
     def decrypt_task(self, task: Task) -> Task:
         """Return the task with decrypted values. Raises `DecryptionFailed` or `ReferenceInvalid`."""
         if self.transform is not None:
@@ -135,8 +147,10 @@ class TaskAccess:
     def find_credentials(self, task: Task) -> None:
         """Record the credentials in a decrypted task, to mark them in its values and mask them in its messages."""
         assert self is not NO_ACCESS, "a task that may read credentials has its own"
-        if values := [value for value in _values_of(task) if value and may_have_credentials(value)]:
-            self._credentials, self._level = Credentials(values), task.level
+        values = [value for value in _values_of(task) if value and may_have_credentials(value)]
+        if values or self.history:
+            deferred = self.history.values() if self.history else ()
+            self._credentials, self._level = Credentials(chain(values, deferred)), task.level
 
     def protect_result(
         self,

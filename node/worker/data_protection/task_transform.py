@@ -43,6 +43,10 @@ class TaskTransform:
         """Decrypt a value that the previous attempt saved."""
         raise DecryptionFailed(_UNSUPPORTED)
 
+    def decrypt_deferred(self, value: bytes) -> bytes:
+        """Decrypt a part of the task's `resume` value. Each part must be seen once before `decrypt_task`."""
+        raise DecryptionFailed(_UNSUPPORTED)
+
     def encryptor(self) -> Encryptor | None:
         """Return the encryptor for errors, log lines and heartbeats, or None if no step sees a decrypted value."""
         return None

@@ -30,12 +30,13 @@ from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.code import is_code_step
 from node.language.v2.steps.http import client_secrets
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
+from node.values.deferred_history import is_too_large_to_load
 from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
 from node.values.runner_payloads import PayloadExchange
 from node.values.signed_links import LinkClaims, LinkSigner
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, failed_by_redaction
 from node.worker.messages import SegmentKind, SegmentResult, Task
-from node.worker.python_steps.user_steps import from_result
+from node.worker.python_steps.user_steps import from_result, to_plain
 from node.worker.runtime.secret_hints import secret_hints
 
 NAMES_MAX: Final = 20
@@ -179,7 +180,7 @@ class SegmentExecutor:
         wait: Callable[[Coroutine[Any, Any, Any]], Any] | None = None,
     ) -> SegmentResult:
         """Run a segment in this thread. `wait` blocks for the async steps, if there are any."""
-        prepared = self._prepare_task(task, access)
+        prepared = self._prepare_task(loaded, task, access)
         services = self._services_for(access, loaded, task)
         return self._prepare_result(
             run_segment_now(loaded.plan, prepared, services, wait), loaded, prepared, access
@@ -187,7 +188,7 @@ class SegmentExecutor:
 
     async def run(self, loaded: LoadedPlan, task: Task, access: TaskAccess = NO_ACCESS) -> SegmentResult:
         """Run a segment that may await."""
-        prepared = self._prepare_task(task, access)
+        prepared = self._prepare_task(loaded, task, access)
         services = self._services_for(access, loaded, task)
         return self._prepare_result(
             await run_segment(loaded.plan, prepared, services), loaded, prepared, access
@@ -197,15 +198,23 @@ class SegmentExecutor:
         services = self._services if task.stops is None else replace(self._services, redactor=access)
         if access.transform is not None and access.transform.has_messages:
             services = replace(services, filled_texts=access.transform.filled_texts)
+        if access.history is not None:
+            services = access.history.for_turn(services, to_plain)
         if not access.secrets and access.links is None:
             return services
         link = None if access.links is None else _make_link_function(access.links, loaded, task)
         secrets = {name: from_result(value, name) for name, value in access.secrets.items()}
         return replace(services, secrets=secrets, link=link)
 
-    def _prepare_task(self, task: Task, access: TaskAccess) -> Task:
+    def _prepare_task(self, loaded: LoadedPlan, task: Task, access: TaskAccess) -> Task:
         """Return the task with its offloaded values loaded and all values decrypted."""
         if self._payloads is not None:
+            if (
+                access is not NO_ACCESS
+                and loaded.kinds[task.segment].is_turn
+                and is_too_large_to_load(task.resume)
+            ):
+                task = access.defer_history(task, self._payloads.resolve)
             task = self._payloads.resolve_references(task)
         task = access.decrypt_task(task)
         if access is not NO_ACCESS:

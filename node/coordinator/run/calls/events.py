@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.calls.abandoned_calls import compensate_abandoned
+from node.coordinator.run.calls.history_size import exceeded_size
 from node.coordinator.run.encoded_values import NIL, truncate_error, with_error_fields
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import make_ready
@@ -51,8 +52,8 @@ def call_ended(
         add_event(t, x, history, EventKind.FAILURE, number, _failure_value(call.step, error, scope))
     if attempt is None or x.failed is not None:
         return
-    if history.size > t.state.limits.loop_results_bytes_max:
-        fail_for_history(t, x, program, history, call.location)
+    if limit := exceeded_size(t.state, history):
+        fail_for_history(t, x, program, limit, call.location)
     elif attempt.stage == Stage.LOOP:
         continue_function(t, x, program, history, attempt)
 
@@ -148,18 +149,10 @@ def cancel_function(t: Transition, x: Execution, program: Program, error: StepEr
     return True
 
 
-def fail_for_history(
-    t: Transition, x: Execution, program: Program, history: CallHistory, location: str
-) -> None:
+def fail_for_history(t: Transition, x: Execution, program: Program, limit: str, location: str) -> None:
     """Fail an execution whose history has reached a limit at this source line."""
-    bytes_max = t.state.limits.loop_results_bytes_max
-    what = (
-        f"{bytes_max} bytes of arguments and results"
-        if history.size > bytes_max
-        else f"{calls_max(t.state)} calls"
-    )
     text = (
-        f"{location}: the history of the function exceeds its limit of {what}; "
+        f"{location}: the history of the function exceeds its limit of {limit}; "
         "continue in a new execution with ctx.restart(), or move work into child workflows"
     )
     step = program.last_steps[program.function_segment]

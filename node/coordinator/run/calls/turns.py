@@ -12,6 +12,7 @@ from node.coordinator.run.calls.events import (
     fail_for_history,
     set_session,
 )
+from node.coordinator.run.calls.history_size import exceeded_size
 from node.coordinator.run.lifecycle.activation import make_ready, open_segment
 from node.coordinator.run.lifecycle.leftovers import record_cut_offs
 from node.coordinator.run.lifecycle.loops import with_outer
@@ -100,17 +101,17 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
         t.retain_payloads(x, item)
         t.count_bytes(x, len(item))
     if turn.calls:
-        size = full_size(spawn.items[: len(turn.calls)])
+        items = spawn.items[: len(turn.calls)]
+        history.size += full_size(items)
         excess = first + len(turn.calls) - calls_max(t.state)
-        if excess > 0 or history.size + size > t.state.limits.loop_results_bytes_max:
-            history.size += size
+        if (limit := exceeded_size(t.state, history, items)) or excess > 0:
             for index, (step, _, after) in enumerate(turn.calls):  # Earlier writes may need these.
                 if step in program.registrations and after > history.origin_events:
                     t.retain_payloads(x, spawn.items[index])
                     _register(t, x, step, first + index, spawn.items[index])
-            fail_for_history(t, x, program, history, turn.calls[-max(excess, 1) :][0][1])
+            location = turn.calls[-max(excess, 1) :][0][1]
+            fail_for_history(t, x, program, limit or f"{calls_max(t.state)} calls", location)
             return
-        history.size += size
         _record_calls(t, x, history, spawn, turn)
     attempt.stage = Stage.ACTIVE  # A call that ends within this turn must not start the next one yet.
     history.outcome = turn.outcome

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.interface.executions import Program, letter_id
-from node.coordinator.interface.rules import calls_max
+from node.coordinator.interface.rules import calls_max, history_bytes_max, inline_size
 from node.coordinator.interface.state import Attempt, EventKind, Execution, Scope, Stage, State, scopes_of
 from node.coordinator.interface.views import StepWaitReason
 from node.features.executions.explanations.leftovers import describe_call
@@ -124,21 +124,22 @@ def history_warning(state: State, x: Execution, program: Program) -> StepWaitRea
     history = x.calls
     if history is None or history.outcome or x.failed is not None:
         return None
-    calls, calls_limit, bytes_limit = (
-        len(history.calls),
-        calls_max(state),
-        state.limits.loop_results_bytes_max,
+    calls, calls_limit = len(history.calls), calls_max(state)
+    size, bytes_limit = max(
+        (history.size, history_bytes_max(state)),
+        (min(history.size, inline_size(history)), state.limits.loop_results_bytes_max),
+        key=lambda each: each[0] / each[1],
     )
-    if max(calls / calls_limit, history.size / bytes_limit) < _HISTORY_SHARE_WARNED:
+    if max(calls / calls_limit, size / bytes_limit) < _HISTORY_SHARE_WARNED:
         return None
     return StepWaitReason(
         step=program.last_steps[program.function_segment],
         code="history_large",
-        text=f"the history has {calls:,} of at most {calls_limit:,} calls, and {history.size / _MIB:.1f} of at most "
+        text=f"the history has {calls:,} of at most {calls_limit:,} calls, and {size / _MIB:.1f} of at most "
         f"{bytes_limit / _MIB:.1f} MiB; the execution fails if it exceeds either limit",
         to_change="make the function call ctx.restart(), which continues in a new execution with an empty history; "
         "then deploy it, and migrate this execution",
-        detail={"calls": calls, "calls_max": calls_limit, "bytes": history.size, "bytes_max": bytes_limit},
+        detail={"calls": calls, "calls_max": calls_limit, "bytes": size, "bytes_max": bytes_limit},
     )
 
 

@@ -116,7 +116,7 @@ class TaskClassifier(TaskTransform):
         self._inputs: dict[str, _Label] = {}
         self._results: dict[int, _Label] = {}
         self._seen: dict[int, _Label] = {}
-        self._item = self._outer = self._state = self._task_label = _NONE
+        self._item = self._outer = self._state = self._task_label = self._deferred = _NONE
         self._senders: set[str] = set()  # steps that read classified data
         self._hosts: set[str] = set()
         self._items: dict[bytes, bytes] = {}
@@ -156,13 +156,19 @@ class TaskClassifier(TaskTransform):
             (None, _NONE) if task.resume is None else self._decrypt_resume(steps[0], task.resume)
         )
         for step in steps:
-            self._propagate(step, resumed if step == steps[0] else _NONE)
+            self._propagate(step, _merge_labels([resumed, self._deferred]) if step == steps[0] else _NONE)
         self._task_label = _merge_labels(self._seen.values())
         # Older nodes would skip the readable parts of such texts when they encrypt an existing execution.
         if self._task_label.classes and task.level >= PARTIAL_MASKS_LEVEL:
             self._encrypted = task
             self.has_messages = any(self._plan.steps[step].type in MESSAGE_TYPES for step in steps)
         return replace(task, inputs=inputs, state=state, context=context, item=item, resume=resume)
+
+    def decrypt_deferred(self, value: bytes) -> bytes:
+        """Decrypt a part of the task's `resume` value, and give its classes to the first step."""
+        value, label = self._decrypt(value, _INNERMOST)
+        self._deferred = _merge_labels([self._deferred, label])
+        return value
 
     def _decrypt(self, value: bytes, foreign_depth: int = 0) -> tuple[bytes, _Label]:
         """Return the decrypted value and its label.
