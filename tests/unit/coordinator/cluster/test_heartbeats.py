@@ -13,7 +13,7 @@ from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.worker.messages import heartbeat_bytes_max
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
-from tests.unit.coordinator.plans import Seg, make_plan, retrying
+from tests.unit.coordinator.plans import Machine, Seg, make_plan, retrying
 
 PLANS = {
     "read": make_plan([Seg(effect="read")], name="read"),
@@ -121,6 +121,17 @@ async def test_no_heartbeat_is_logged_until_all_members_can_read_it(tmp_path):
         await raise_level(cluster, LEVEL_0_24)
         [attempt] = cluster.coordinator.state.executions[id].attempts.values()
         await cluster.until(lambda: attempt.heartbeat == codec.encode(1), within_s=2)
+
+
+def test_the_recording_of_a_loss_has_the_saved_details_and_a_late_heartbeat_is_ignored():
+    m, key = Machine(PLANS["read"]), ("x", 0, (), 1)
+    m.do(c.RaiseLevel(LEVEL_0_24))
+    [attempt] = m.start(PLANS["read"]).attempts.values()
+    assert not m.do(c.SaveHeartbeat(*key, b"\x05", m.now)).moves
+    [(_, _, recorded)] = m.do(c.Lost(*key, "coordinator_changed", "", False)).moves
+    assert recorded.command.heartbeat == b"\x05"
+    m.do(c.SaveHeartbeat(*key, b"\x06", m.now))
+    assert (attempt.number, attempt.heartbeat, attempt.heartbeat_at) == (2, b"\x05", None)
 
 
 def test_large_details_are_saved_over_several_rounds_and_do_not_delay_small_ones():
