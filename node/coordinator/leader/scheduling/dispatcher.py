@@ -149,7 +149,11 @@ class Dispatcher:
                 for ready in attempts
                 if ready.program.writes[ready.attempt.segment] or not self._start_delay(ready)
             ]
-            if _are_alike(attempts) and self._admission.dispatch_allowance(self._replica.state) is None:
+            if (
+                _are_alike(attempts)
+                and _fit_everywhere(attempts, self._scheduler.workers.values())
+                and self._admission.dispatch_allowance(self._replica.state) is None
+            ):
                 first, at = attempts[0], self._loop.time()
                 queue = first.program.queues[first.attempt.segment]
                 batches, attempts = self._scheduler.assign_at_once(attempts, queue, at)
@@ -240,8 +244,11 @@ class Dispatcher:
         if priority is None:
             priority = ready.execution.priority
         queue, state = program.queues[segment], self._replica.state
-        if self._is_plain and program.policies[segment] is None and not program.plan.packages and not anew:
-            self._scheduler.push(ready, queue, priority, flow=tenant, in_front=again)
+        is_plain = self._is_plain and not anew and segment != program.function_segment
+        if is_plain and program.policies[segment] is None:
+            pin = program.segments[segment].package
+            labels = (((PACKAGE_LABEL, pin),) if pin else (), ())
+            self._scheduler.push(ready, queue, priority, labels=labels, flow=tenant, in_front=again)
             return
         flow, weight = tenant, 1.0
         fairness = program.shares[segment]
@@ -621,13 +628,26 @@ class Dispatcher:
         return TaskFrame(task, effect, x.tenant, workflow, keys, size)
 
 
+def _fit_everywhere(attempts: list[ReadyAttempt], workers: Iterable[Worker]) -> bool:
+    """Return whether every worker has the attempts' packages, and any version of Python that they prefer."""
+    programs = {ready.program for ready in attempts if ready.program.plan.packages}
+    pythons = set()
+    for worker in workers if programs else ():
+        for program in programs if worker.capacity else ():
+            for pin in program.plan.packages:
+                if worker.packages.get(pin) != "":
+                    return False
+            if program.plan.code_step is not None:
+                pythons.add(worker.capabilities and worker.capabilities.python)
+    return len(pythons) <= 1
+
+
 def _are_alike(attempts: list[ReadyAttempt]) -> bool:
-    """Return whether there are attempts, and all of them may run and would wait in the same lane and flow."""
+    """Return whether there are attempts, and all of them may run and belong to the same queue and flow."""
     for ready in attempts:
         x, first = ready.execution, attempts[0].execution
         if (
             ready.program.policies[ready.attempt.segment] is not None
-            or ready.program.plan.packages
             or x.paused is not None
             or x.is_migrating
             or x.priority != first.priority

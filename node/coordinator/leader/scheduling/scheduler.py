@@ -348,6 +348,8 @@ class Scheduler:
         while self._turn != last_turn:
             if order is not None:
                 lane = order.first()
+                if order.count == 1:
+                    order = None
             if lane is None or (entry := lane.next(horizon, self._aging_every)) is None:
                 break
             ready = entry.ready
@@ -399,9 +401,9 @@ class Scheduler:
     ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[ReadyAttempt]]:
         """Assign the attempts that need not wait. Returns each worker's batch, and the attempts to `push`.
 
-        The attempts must be current, belong to one flow and priority, and have no labels and no claim. A granted write
-        gets the slot that was reserved for it. Other attempts get a slot only while nothing waits, so their flow has no
-        competitors and is not charged.
+        The attempts must be current, belong to one flow and priority, fit every worker and have no claim. A granted
+        write gets the slot that was reserved for it. Other attempts get a slot only while nothing waits, so their flow
+        has no competitors and is not charged.
         """
         queue = self._queues.get(queue_name)
         if queue is None or queue_name in self.paused_queues or self.selector is not None:

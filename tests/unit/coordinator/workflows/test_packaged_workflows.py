@@ -25,6 +25,7 @@ from node.worker.task_errors import error_result
 from tests.support.samples.package_descriptions import acme, add, one_step, querying
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig, running
+from tests.waiting import until
 
 WRITE = one_step("acme.execute", statements=[])
 
@@ -108,6 +109,16 @@ async def test_pure_steps_are_merged_only_in_versions_that_are_new_after_the_upg
         after = await registered(workflow)
         assert after[:2] == (2, 1)
         assert await registered(json.loads(state.definitions[after[2]].payload)) == after
+
+
+async def test_a_task_does_not_skip_the_queue_for_a_worker_that_lacks_its_package(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as rig:
+        add(rig.engine.state, acme("1"))
+        assert await pins_of(rig, querying()) == ("acme==1",)
+        add(rig.engine.state, acme("3"))
+        await rig.engine.starts.start([rig.request(json.dumps(querying()))], wait_s=0)
+        await until(lambda: len(rig.engine.leader.scheduler) or len(rig.workers.seen) > 1)
+        assert len(rig.workers.seen) == 1
 
 
 async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path) -> None:
