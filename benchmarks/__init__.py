@@ -10,5 +10,5 @@ saves the numbers. Read `harness/workloads.py` first (what runs), then `harness/
 - `optimizer/`: the accuracy of predictions
 - `peers/`: comparisons with other workflow engines
 
-The modules at this level measure the whole engine, or hold the steps that nodes load.
+The modules at this level measure the whole engine, or hold the steps that benchmarks deploy.
 """

@@ -20,7 +20,7 @@ from benchmarks.cost import cpu_us
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load, post
 from benchmarks.harness.node_under_test import Node, running_nodes
-from benchmarks.harness.report import children_of, machine, print_table
+from benchmarks.harness.report import descendants_of, machine, print_table
 from benchmarks.harness.workloads import start_body, write_chain
 
 SHORT: Final = 10
@@ -32,7 +32,7 @@ async def _cost_us(node: Node, length: int, executions: int) -> float:
     workload = write_chain(length)
     request = post("/v1/executions", start_body(workload, wait_s=WAIT_S))
     load = Load(request, statuses=(200,), must_hold=workload.holds)
-    pids = [*node.pids, *children_of(node.pids[0])]
+    pids = [*node.pids, *descendants_of(node.pids[0])]
     before = sum(map(cpu_us, pids))
     await load.run(node.host, node.port, in_flight=1, requests=executions)
     return (sum(map(cpu_us, pids)) - before) / executions

@@ -89,14 +89,25 @@ def cpu_us(pid: int) -> float:
 
 
 async def take_turns(
-    variants: Sequence[Variant], workload: Workload, *, nodes: int, rounds: int, executions: int
+    variants: Sequence[Variant],
+    workload: Workload,
+    *,
+    nodes: int,
+    rounds: int,
+    executions: int,
+    uses_load: bool = False,
 ) -> None:
     """Run all variants at once, and give them their bursts in turn."""
     async with AsyncExitStack() as stack:
         running: list[Node] = []
         for variant in variants:
             cluster = running_nodes(
-                nodes=nodes, data_parent=None, slots="1", options=variant.options, tree=variant.tree
+                nodes=nodes,
+                data_parent=None,
+                slots="1",
+                options=variant.options,
+                tree=variant.tree,
+                uses_load=uses_load,
             )
             running.append(await stack.enter_async_context(cluster))
             await register(running[-1], workload)
@@ -116,6 +127,7 @@ async def _compare(chosen: argparse.Namespace) -> dict[str, Any]:
         nodes=chosen.nodes,
         rounds=chosen.rounds,
         executions=chosen.executions,
+        uses_load=chosen.load,
     )
     compared = {} if there is None else {"there": str(there), "here / there": here.ratio_to(there)}
     return {"here": str(here), **compared, "machine": machine()}
@@ -128,5 +140,6 @@ if __name__ == "__main__":
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--executions", type=int, default=2000, help="in a burst")
     parser.add_argument("--against", type=Path, help="a checkout of another version")
+    parser.add_argument("--load", action="store_true", help="load the steps, for a version without projects")
     parser.add_argument("--start", action="append", default=[], metavar="OPTION", help="one more of `start`")
     print_table("processor time", list(uvloop.run(_compare(parser.parse_args())).items()))

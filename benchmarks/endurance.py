@@ -31,7 +31,7 @@ from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load as ClosedLoad
 from benchmarks.harness.load_client import post
 from benchmarks.harness.node_under_test import Node, running_nodes
-from benchmarks.harness.report import children_of, latency_figures, machine, print_table, process_use
+from benchmarks.harness.report import descendants_of, latency_figures, machine, print_table, process_use
 from benchmarks.harness.workloads import one_task, start_body
 from benchmarks.overload import Load, Phase
 
@@ -104,7 +104,7 @@ async def measure(nodes: int, minutes: int, seed: int) -> tuple[dict[str, Any], 
                 if load.wrong:
                     raise SystemExit(f"minute {minute}: not an answer to expect: {load.wrong[:500]!r}")
                 latencies = latency_figures([took for _, took in phase.latencies])
-                runners = [child for pid in node.pids for child in children_of(pid)]
+                runners = [child for pid in node.pids for child in descendants_of(pid)]
                 stores_mib, log_mib = disk_mib(Path(directory))
                 rows.append(
                     {

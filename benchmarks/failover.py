@@ -25,7 +25,8 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
-from benchmarks.harness.report import latency_figures, machine, print_table, write_json
+from benchmarks.harness.project import apply_project, file_of
+from benchmarks.harness.report import descendants_of, latency_figures, machine, print_table, write_json
 from tests.support.nodes import login
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess
@@ -85,6 +86,11 @@ class LeaderLoss(NamedTuple):
     errors: list[str]
 
 
+def deploy_failover_steps(cluster: Cluster) -> None:
+    """Apply the steps that `lose_leader` and `lose_worker` run."""
+    apply_project(cluster.leader().address, steps=[file_of("benchmarks.failover_steps")])
+
+
 def lose_leader(cluster: Cluster, *, pause: bool) -> LeaderLoss:
     """Kill or pause the leader once, then restore the cluster."""
     leader = cluster.leader()
@@ -133,13 +139,14 @@ def lose_worker(cluster: Cluster, worker: NodeProcess, file: Path) -> tuple[floa
             for n in range(TASKS)
         ]
         eventually(lambda: len(lines()) >= TASKS, timeout_s=30, what="all tasks run")
-        had = {execution for execution, pid, _ in lines() if pid == worker.pid}
+        runners = descendants_of(worker.pid)
+        had = {execution for execution, pid, _ in lines() if pid in runners}
         assert had, "the worker had no task"
-        lost_pid, lost_at = worker.pid, time.time()
+        lost_at = time.time()
         worker.kill()
 
         def elsewhere() -> dict[str, float]:
-            again = {e: moment for e, pid, moment in lines() if pid != lost_pid and e in had}
+            again = {e: moment for e, pid, moment in lines() if pid not in runners and e in had}
             return again if len(again) == len(had) else {}
 
         again = eventually(elsewhere, timeout_s=30, what="they run elsewhere", every_s=0.01)
@@ -158,11 +165,12 @@ def main() -> None:
     options = parser.parse_args()
     report: dict[str, Any] = {"rounds": options.rounds}
     wanted = [options.only] if options.only else ["killed", "paused", "worker"]
-    nodes = ("--slots", "1", "--load", "benchmarks.failover_steps")
+    nodes = ("--slots", "1")
     with (
         TemporaryDirectory(prefix="thaiyyal-failover-") as folder,
         running_cluster(Path(folder), voters=3, workers=2, options=nodes) as cluster,
     ):
+        deploy_failover_steps(cluster)
         for what in wanted:
             firsts, lasts = [], []
             for number in range(options.rounds):

@@ -1,4 +1,4 @@
-"""Steps that say when and where they start; loaded into nodes with `--load benchmarks.failover_steps`."""
+"""Steps that report when and where they start."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ async def starts_at(_: Any = None) -> float:
 
 @step_type("notes_its_start", effect="read")
 async def notes_its_start(_: Any = None, *, file: str, seconds: float, ctx: StepContext) -> None:
-    """One line per start in a file that all nodes of this machine share: execution, node, time."""
-    line = f"{ctx.execution_id} {os.getppid()} {time.time()}\n"
+    """One line per start in a file that all nodes of this machine share: execution, runner, time."""
+    line = f"{ctx.execution_id} {os.getpid()} {time.time()}\n"
     descriptor = os.open(Path(file), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     try:
         os.write(descriptor, line.encode())

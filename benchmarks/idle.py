@@ -43,7 +43,9 @@ async def measure(
     nodes: int, workers: int, partitions: int, seconds: float, tree: Path | None
 ) -> dict[str, Any]:
     """Return the figures for each node."""
-    async with running_nodes(nodes=nodes, workers=workers, data_parent=None, slots="1", tree=tree) as node:
+    async with running_nodes(
+        nodes=nodes, workers=workers, data_parent=None, slots="1", tree=tree, steps=()
+    ) as node:
         for number in range(partitions):
             await create_partition(node.port, f"p{number}")
         for number in range(partitions):

@@ -177,7 +177,9 @@ async def flooding(port: int, flood: Flood) -> AsyncIterator[dict[str, Any]]:
 
 async def measure(chosen: argparse.Namespace) -> list[tuple[str, dict[str, Any]]]:
     """Return one row for each phase."""
-    async with running_nodes(nodes=chosen.nodes, data_parent=None, slots=str(SLOTS)) as cluster:
+    async with running_nodes(
+        nodes=chosen.nodes, data_parent=None, slots=str(SLOTS), uses_load=True
+    ) as cluster:
         port, seconds = cluster.port, chosen.seconds
         await prepare(port, chosen.nodes)
         await lead_all(port)

@@ -178,7 +178,12 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
     options = [part for limit in arguments.limit for part in ("--limit", limit)]
     slots = SLOTS * arguments.nodes
     async with running_nodes(
-        nodes=arguments.nodes, data_parent=None, slots=str(SLOTS), ask=arguments.ask, options=options
+        nodes=arguments.nodes,
+        data_parent=None,
+        slots=str(SLOTS),
+        ask=arguments.ask,
+        options=options,
+        uses_load=True,
     ) as node:
         body = {"workflow": _PAYLOAD, "wait_s": 60.0}
         load = Load(node, post("/v1/executions", json.dumps(body).encode()))

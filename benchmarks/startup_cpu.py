@@ -44,7 +44,7 @@ def command_cpu_s(tree: Path, *arguments: str) -> float:
 
 async def measure(tree: Path) -> dict[str, float]:
     """Return the CPU seconds of each operation, with the code in `tree`."""
-    async with running_nodes(nodes=1, data_parent=None, slots="1", tree=tree) as node:
+    async with running_nodes(nodes=1, data_parent=None, slots="1", tree=tree, steps=()) as node:
         [pid] = node.pids
         costs = {
             "node, until ready": process_use(pid).cpu_s,

@@ -1,4 +1,4 @@
-"""Custom steps for W1 to W3 and other benchmarks. Nodes load them with `--load benchmarks.steps`."""
+"""Custom steps for W1 to W3 and other benchmarks. `harness/project.py` deploys them as a project."""
 
 from __future__ import annotations
 
@@ -10,6 +10,11 @@ from thaiyyal import step_type
 
 @step_type("add_one", effect="write")
 def add_one(number: float) -> float:
+    return number + 1
+
+
+@step_type("add_one_pure", effect="pure")
+def add_one_pure(number: float) -> float:
     return number + 1
 
 

@@ -223,6 +223,18 @@ def long_lease() -> None:
     _patch(WorkerAgent, "__init__", begin)
 
 
+def impatient_stop() -> None:
+    """Kill the runner of a stuck async step at once, without waiting for its other writes."""
+    from node.worker.supervision.task_stopper import TaskStopper
+
+    from node.worker.supervision.runner_slot import KillReason
+
+    def on_stuck(self: Any, runner: Any, ticket: int) -> None:
+        runner.kill(KillReason("runner_replaced", "one of its steps cannot be cancelled"))
+
+    _patch(TaskStopper, "on_stuck", on_stuck)
+
+
 def anywhere() -> None:
     """Ignore the region that a step requests."""
     from node.language.policies import policy
@@ -277,6 +289,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
     "wall-clock-lease": wall_clock_lease,
     "late-mark": late_mark,
     "long-lease": long_lease,
+    "impatient-stop": impatient_stop,
     "anywhere": anywhere,
     "no-floor": no_floor,
     "one-copy": one_copy,

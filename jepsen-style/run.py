@@ -3,6 +3,7 @@
 
     python jepsen-style/run.py --time 60 --seed 7
     python jepsen-style/run.py --nodes 5 --faults kill-leader,partition-ring --workloads register,effects
+    python jepsen-style/run.py --workloads isolation --faults none
     python jepsen-style/run.py --regions 2,2,1 --delays 80,150,200 --faults region-lost,region-cut,region-slow
     python jepsen-style/run.py --partitions 3 --regions 2,2,1 --delays 80,150,200
 
@@ -42,6 +43,7 @@ from workloads.decisions import Decisions
 from workloads.effects import Effects
 from workloads.executions import Executions
 from workloads.history import History
+from workloads.isolation import Isolation
 from workloads.membership import Membership
 from workloads.payments import Payments
 from workloads.placed import Placed
@@ -86,8 +88,9 @@ def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
             print(f"left out: {name}: {reason}")
         for name, reason in made.milder.items():
             print(f"milder: {name}: {reason}")
+        kinds = workloads_for(arguments.layout) | {Isolation.name: Isolation}
         plan = Plan(
-            workloads={name: workloads_for(arguments.layout)[name] for name in arguments.workloads},
+            workloads={name: kinds[name] for name in arguments.workloads},
             faults=[name for name in arguments.faults if name not in made.left_out],
             time_s=arguments.time,
             seed=arguments.seed,
@@ -142,8 +145,14 @@ def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
     if arguments.workloads == "all":
         arguments.workloads = known
         return arguments
-    names = names_in(parser, "--workloads", arguments.workloads, [*WORKLOADS, *REGION_WORKLOADS])
-    if wrong := [name for name in names if name not in known]:
+    names = names_in(
+        parser, "--workloads", arguments.workloads, [*WORKLOADS, *REGION_WORKLOADS, Isolation.name]
+    )
+    if Isolation.name in names and arguments.faults:
+        parser.error(
+            "--workloads isolation needs --faults none, because a lost node leaves payments in doubt"
+        )
+    if wrong := [name for name in names if name in REGION_WORKLOADS and name not in known]:
         parser.error(f"--workloads {','.join(wrong)}: there must be several regions, such as --regions 2,2,1")
     arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if Decisions.name in known else names))
     return arguments

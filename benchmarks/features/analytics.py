@@ -86,7 +86,7 @@ async def wait_ingested(node: Node) -> None:
 async def warmed_up_node(
     tree: Path, workload: Workload, folder: Path | None = None, *, warm_up: int = 1000
 ) -> AsyncIterator[Node]:
-    async with running_nodes(nodes=1, data_parent=folder, slots="1", tree=tree) as node:
+    async with running_nodes(nodes=1, data_parent=folder, slots="1", tree=tree, uses_load=True) as node:
         await register(node, workload)
         await Variant(tree).burst(node, workload, warm_up)
         yield node

@@ -151,7 +151,7 @@ async def measure_opening(page: Page, node: Node, steps: int) -> Figures:
 
 
 async def measured(browser: Browser, tree: Path, options: argparse.Namespace) -> dict[str, Figures]:
-    async with running_nodes(nodes=1, data_parent=None, slots="1", tree=tree) as node:
+    async with running_nodes(nodes=1, data_parent=None, slots="1", tree=tree, uses_load=True) as node:
         address = f"http://{node.host}:{node.port}"
         access = find_local_access(address)
         assert access is not None

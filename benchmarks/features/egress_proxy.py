@@ -23,9 +23,10 @@ from typing import Any, Final
 
 import uvloop
 
+from benchmarks.harness.project import apply_project, file_of
 from benchmarks.harness.report import machine, print_table
-from tests.support.nodes.node_process import NodeProcess
-from tests.support.rigs.access_broker_rig import access_broker_node, one_step, put_rules, run
+from tests.support.nodes.node_process import NodeProcess, node
+from tests.support.rigs.access_broker_rig import one_step, put_rules, run
 
 HOST: Final = "bank.localhost"
 """The name that sandboxed steps must resolve. Other steps use `localhost`, whose lookup is almost free."""
@@ -77,10 +78,9 @@ def measure(rounds: int, requests: int, megabytes: int) -> list[tuple[str, Any]]
         server.start()
         stack.callback(server.kill)
         folders = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in range(2)]
-        direct, sandboxed = (
-            stack.enter_context(access_broker_node(each, "benchmarks.door_steps", *OPTIONS))
-            for each in folders
-        )
+        direct, sandboxed = (stack.enter_context(node(each / "data", *OPTIONS)) for each in folders)
+        for each in (direct, sandboxed):
+            apply_project(each.address, steps=[file_of("benchmarks.door_steps")])
         # so that both have a policy
         put_rules(direct, 'permit (principal, action == Action::"secret", resource);')
         put_rules(

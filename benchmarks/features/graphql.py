@@ -191,7 +191,7 @@ async def feed(rounds: int) -> Rows:
         here, there = Variant(ROOT), Variant(before)
         for order in ([here, there], [there, here]) * 4:  # identical processes differ by a few percent
             some = [Variant(each.tree) for each in order]
-            await take_turns(some, one_task(2), nodes=1, rounds=3 * rounds, executions=256)
+            await take_turns(some, one_task(2), nodes=1, rounds=3 * rounds, executions=256, uses_load=True)
             for variant, measured in zip(order, some, strict=True):
                 variant.costs += measured.costs
     return [(f"W1, {WITHOUT_FEED}", str(there)), ("W1 with the feed", here.ratio_to(there))]

@@ -1,9 +1,9 @@
-"""Compares the cost of a step in a package host with the same code under `--load`.
+"""Compares the cost of a step of an integration package with the same code under `--load`.
 
     python -m benchmarks.features.packages [--rounds 100]
 
-One node gets alternating short bursts of each kind. The metric is the CPU time of the node, its runner, and its package
-hosts. The query is also reported with PostgreSQL's CPU time included. To measure the overhead on a node without
+One node gets alternating short bursts of each kind. The metric is the CPU time of the node and its runners.
+The query is also reported with PostgreSQL's CPU time included. To measure the overhead on a node without
 packages, run `python -m benchmarks.cost --against` with a checkout of 0.12.0.
 """
 
@@ -24,7 +24,7 @@ from benchmarks.cost import Variant, cpu_us
 from benchmarks.harness.engine_run import WAIT_S
 from benchmarks.harness.load_client import Load, post, send_request
 from benchmarks.harness.node_under_test import Node, running_nodes
-from benchmarks.harness.report import children_of, machine, print_table
+from benchmarks.harness.report import children_of, descendants_of, machine, print_table
 from node.identity.master_keys import new_key_text
 from tests.packages.wheel_folders import wheels_of
 from tests.support.samples.wheels import make_wheel
@@ -63,7 +63,7 @@ async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple
     options = ["--load", "benchmarks.package_steps", "--allow-localhost", "--master-key-file", str(key)]
     ours, both = ({name: Variant(Path()) for name in steps} for _ in range(2))
     rng = random.Random(1)
-    async with running_nodes(nodes=1, data_parent=None, slots="1", options=options) as node:
+    async with running_nodes(nodes=1, data_parent=None, slots="1", options=options, steps=()) as node:
         await _prepare(node, folder, fields, steps)
         for round in range(-WARM_UP, rounds):
             for name in rng.sample(list(steps), len(steps)):
@@ -80,7 +80,7 @@ async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple
                     ours[name].costs.append(spent[:2])
                     both[name].costs.append(spent)
     return [
-        *[(f"{name}: node + runner and hosts + server", str(each)) for name, each in both.items()],
+        *[(f"{name}: node + runners + server", str(each)) for name, each in both.items()],
         ("an empty step", ours["hosted.empty"].ratio_to(ours["loaded.empty"])),
         ("a query", ours["postgres.query"].ratio_to(ours["loaded.query"])),
         ("a query, with the server", both["postgres.query"].ratio_to(both["loaded.query"])),
@@ -90,7 +90,7 @@ async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple
 def _used(node: int, server: int) -> list[float]:
     used = [cpu_us(node), 0.0, 0.0]
     for place, parent in ((1, node), (2, server)):
-        for pid in children_of(parent):
+        for pid in descendants_of(parent):
             with contextlib.suppress(OSError):  # it has just ended
                 used[place] += cpu_us(pid)
     return used

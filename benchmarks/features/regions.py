@@ -43,6 +43,7 @@ from benchmarks.features import regions_measurements as measures
 from benchmarks.features.regions_etcd import SETTLE_S, etcd
 from benchmarks.features.regions_measurements import System
 from benchmarks.harness.load_client import UnexpectedResponse, post
+from benchmarks.harness.project import file_of
 from benchmarks.harness.report import machine
 from benchmarks.harness.workloads import Workload, effectful_chain, one_task, registration, start_body
 from tests.support.rigs.regions_rig import LabRefused, Layout, Network, NodeTrouble, Rig, rig
@@ -145,10 +146,11 @@ def measure(system: System, net: Network, options: argparse.Namespace) -> Figure
 
 
 def measure_both(binary: str, directory: Path, options: argparse.Namespace) -> tuple[Figures, Figures]:
-    steps = ("--slots", "2", "--load", "benchmarks.steps")
+    steps = ("--slots", "2")
     with rig(
         directory / "ours", voters=LAYOUT.voters, round_trips_ms=LAYOUT.round_trips_ms, step_options=steps
     ) as cluster:
+        cluster.leader().apply([file_of("benchmarks.steps")])
         ours = measure(ThaiyyalSystem(cluster), cluster.network, options)
         cluster.nodes.close()
         with etcd(binary, cluster.network, HOSTS, directory / "etcd") as reference:

@@ -29,17 +29,19 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.harness.load_client import Load, UnexpectedResponse, post
+from benchmarks.harness.project import file_of
 from benchmarks.harness.workloads import effectful_chain, one_task, registration, start_body
 from tests.support.rigs.regions_rig import LabRefused, Node, Nodes, NodeTrouble, Rig, network, rig, wait_until
 
 RATIO_MAX: Final = 1.3
 TENANT: Final = "shop"
-_STEPS: Final = ("--slots", "2", "--load", "benchmarks.steps")
+_STEPS: Final = ("--slots", "2")
 _SETTLE_S: Final = 120.0
 
 
 def measure(nodes: list[Node], seconds: float) -> dict[str, float]:
     """Return the mean latency of each workload in seconds, over these nodes."""
+    nodes[0].apply([file_of("benchmarks.steps")])
     access = {"name": "benchmark", "role": "admin", "tenant": TENANT}
     login = "Bearer " + nodes[0].ask("POST", "/v1/access/tokens", access)["text"]
 

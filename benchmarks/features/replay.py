@@ -36,7 +36,7 @@ RATIO_MAX: Final = 3.0
 GROWTH_MAX: Final = 1.1
 SCALE_FACTOR: Final = 3
 """The memory check repeats the replay with this many times the executions."""
-MODULES: Final = ("--load", "benchmarks.steps", "--load", "benchmarks.replay_steps")
+MODULES: Final = ("benchmarks.steps", "benchmarks.replay_steps")
 _IN_FLIGHT: Final = 16
 
 
@@ -137,7 +137,7 @@ async def _replay(node: Node, changed: Path, count: int) -> ReplayResult:
     with tempfile.TemporaryFile() as output:
         command = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "cli.main", "replay", "--node", f"{node.host}:{node.port}", "--json"),
-            *("--last", str(count), "--with", str(changed), *MODULES),
+            *("--last", str(count), "--with", str(changed), *(f"--load={each}" for each in MODULES)),
             cwd=ROOT,
             stdout=output,
         )
@@ -156,10 +156,10 @@ async def _replay(node: Node, changed: Path, count: int) -> ReplayResult:
 
 async def measure(name: str, count: int) -> tuple[list[tuple[str, str]], float, float]:
     """Return (report rows, CPU time ratio, memory ratio)."""
-    options = (*MODULES[2:], "--allow-http", "--allow-localhost")
+    options = ("--allow-http", "--allow-localhost")
     async with (
         _shop() as (shop, requests),
-        running_nodes(nodes=1, data_parent=None, options=options) as node,
+        running_nodes(nodes=1, data_parent=None, options=options, steps=MODULES) as node,
         Client(f"{node.host}:{node.port}") as client,
     ):
         is_order = name == "order"

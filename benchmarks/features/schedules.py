@@ -28,7 +28,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from benchmarks.failover import lose_leader
+from benchmarks.failover import deploy_failover_steps, lose_leader
 from benchmarks.harness.report import machine, percentile, print_table, write_json
 from benchmarks.idle import cpu_s
 from tests.support.nodes import login
@@ -222,12 +222,13 @@ def main() -> None:
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
     rows: dict[str, Any] = {}
-    nodes = ("--slots", "1", "--load", "benchmarks.failover_steps")
+    nodes = ("--slots", "1")
     if options.only != "starts":
         with (
             TemporaryDirectory() as directory,
             running_cluster(Path(directory), workers=2, options=nodes) as cluster,
         ):
+            deploy_failover_steps(cluster)
             without, changed = idle(cluster), failover_times(cluster, options.rounds)
             put(cluster, "rest", options.schedules, {"cron": "30 3 * * *"})
             with_all, changed_later = idle(cluster), failover_times(cluster, options.rounds)
@@ -236,6 +237,7 @@ def main() -> None:
             rows[name] = {"without": before, "with": after, "ratio": after / before}
     if options.only != "rest":
         with TemporaryDirectory() as directory, running_cluster(Path(directory), options=nodes) as cluster:
+            deploy_failover_steps(cluster)
             scheduled, requests = cost_of_starts(cluster, min(options.due, 5000))
             rows["start"] = {"without": requests, "with": scheduled, "ratio": scheduled / requests}
             before, during, took_s = latency_during_spike(cluster, options.due)

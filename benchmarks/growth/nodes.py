@@ -13,7 +13,7 @@ from benchmarks.growth.coordinator import Figures
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load, post, send_request
 from benchmarks.harness.node_under_test import Node, running_nodes
-from benchmarks.harness.report import children_of
+from benchmarks.harness.report import descendants_of
 from benchmarks.harness.workloads import Workload, one_task, start_body
 
 _EXECUTIONS: Final = 1_000
@@ -46,7 +46,7 @@ async def cost_of(node: Node, workload: Workload, executions: int) -> Cost:
         post("/v1/executions", start_body(workload, wait_s=WAIT_S)), statuses=(200,), must_hold=workload.holds
     )
     await load.run(node.host, node.port, in_flight=_IN_FLIGHT, requests=executions // 4)
-    runners = [child for pid in node.pids for child in children_of(pid)]
+    runners = [child for pid in node.pids for child in descendants_of(pid)]
     before = {pid: cpu_us(pid) for pid in (*node.pids, *runners)}
     seconds = await load.run(node.host, node.port, in_flight=_IN_FLIGHT, requests=executions)
     used = {pid: (cpu_us(pid) - then) / executions for pid, then in before.items()}
@@ -57,10 +57,10 @@ async def cost_of(node: Node, workload: Workload, executions: int) -> Cost:
 async def payload(sizes: Sequence[int]) -> AsyncIterator[tuple[int, Figures]]:
     """Measure uploading a text to one node, transforming it into one of equal size, and downloading that."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
-        runners = children_of(node.pids[0])
         for size in sizes:
             rounds = max(1, min(50, 2**20 // size))
             await _round_trip_payload(node, size, 0)
+            runners = descendants_of(node.pids[0])
             before = cpu_us(node.pids[0]), sum(map(cpu_us, runners))
             for number in range(1, rounds + 1):
                 await _round_trip_payload(node, size, number)

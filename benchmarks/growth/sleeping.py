@@ -23,7 +23,7 @@ import msgspec
 from benchmarks.growth.coordinator import Figures
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import Load, get, post, send_request
-from benchmarks.harness.node_under_test import Node, NodeProcess, wait_formed
+from benchmarks.harness.node_under_test import Node, NodeProcess, deploy_steps, wait_formed
 from benchmarks.harness.tree_meter import TreeMeter
 from benchmarks.harness.workloads import one_task, start_body
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
@@ -68,6 +68,7 @@ async def _compare(full: NodeProcess, few: NodeProcess, empty: NodeProcess, size
     restarts = [[await _restart_s(node) for node in (full, empty)] for _ in range(3)]
     signals, rates = [], []
     for node in (full, empty):
+        await deploy_steps(_target(node))
         await register(_target(node), _W1)
         await _w1_per_s(node)
     customers = [random.Random(0).sample(range(count), _ROUNDS * _SIGNALS) for count in (size, _FEW)]
@@ -101,6 +102,7 @@ async def _cluster_figures(folder: Path, name: str, size: int) -> tuple[float, f
     nodes = [NodeProcess(folder, name, options, None)]
     try:
         await nodes[0].wait_ready()
+        await deploy_steps(_target(nodes[0]))
         await register(_target(nodes[0]), _W1)
         began = monotonic()
         for number in (1, 2):

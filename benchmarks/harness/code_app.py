@@ -1,8 +1,13 @@
-"""W2 and W3 as workflow functions, and a long chain of calls. `code_workloads.py` deploys this file."""
+"""W2 and W3 as workflow functions with three kinds of steps, and a long chain of calls.
+
+`code_workloads.py` deploys this file as part of a project.
+"""
 
 import asyncio
+from collections.abc import Callable
+from typing import Any
 
-from thaiyyal import WorkflowContext, step_type, workflow
+from thaiyyal import StepContext, WorkflowContext, step_type, workflow
 
 
 @step_type("code.add_one", effect="write")
@@ -10,17 +15,55 @@ async def add_one(number: int) -> int:
     return number + 1
 
 
-@workflow("w2-code")
-async def chain(ctx: WorkflowContext) -> int:
+@step_type("code.add_one_sync", effect="write")
+def add_one_sync(number: int) -> int:
+    return number + 1
+
+
+@step_type("code.add_one_with_secret", effect="write")
+async def add_one_with_secret(number: int, *, ctx: StepContext) -> int:
+    return number + bool(await ctx.asecret("BENCH_TOKEN"))
+
+
+async def _chain(ctx: WorkflowContext, step: Callable[..., Any]) -> int:
     number = 1
     for _ in range(10):
-        number = await ctx.call(add_one, number=number)
+        number = await ctx.call(step, number=number)
     return number
+
+
+async def _fan_out(ctx: WorkflowContext, step: Callable[..., Any]) -> list[int]:
+    return await asyncio.gather(*(ctx.call(step, number=1) for _ in range(100)))
+
+
+@workflow("w2-code")
+async def chain(ctx: WorkflowContext) -> int:
+    return await _chain(ctx, add_one)
 
 
 @workflow("w3-code")
 async def fan_out(ctx: WorkflowContext) -> list[int]:
-    return await asyncio.gather(*(ctx.call(add_one, number=1) for _ in range(100)))
+    return await _fan_out(ctx, add_one)
+
+
+@workflow("w2-code-sync")
+async def chain_sync(ctx: WorkflowContext) -> int:
+    return await _chain(ctx, add_one_sync)
+
+
+@workflow("w3-code-sync")
+async def fan_out_sync(ctx: WorkflowContext) -> list[int]:
+    return await _fan_out(ctx, add_one_sync)
+
+
+@workflow("w2-code-secret")
+async def chain_with_secret(ctx: WorkflowContext) -> int:
+    return await _chain(ctx, add_one_with_secret)
+
+
+@workflow("w3-code-secret")
+async def fan_out_with_secret(ctx: WorkflowContext) -> list[int]:
+    return await _fan_out(ctx, add_one_with_secret)
 
 
 @workflow("long-chain")

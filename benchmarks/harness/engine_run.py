@@ -16,7 +16,7 @@ import uvloop
 
 from benchmarks.harness.backlogs import record_peaks
 from benchmarks.harness.load_client import Load, UnexpectedResponse, post, send_request
-from benchmarks.harness.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.harness.node_under_test import Node, NodeFailed, deploy_steps, running_nodes
 from benchmarks.harness.report import CpuMeter, latency_figures, machine, print_table, write_json
 from benchmarks.harness.workloads import Workload, batch_body, registration, start_body
 
@@ -51,7 +51,7 @@ def options_of(description: str, *, in_flight: int = 64, seconds: float = 10.0) 
         default="leader",
         help="which node of a cluster gets the load",
     )
-    parser.add_argument("--url", help="a node that runs already (with --load benchmarks.steps)")
+    parser.add_argument("--url", help="a running node, to which the steps are deployed")
     parser.add_argument("--seconds", type=float, default=seconds, help="length of the measured part")
     parser.add_argument("--in-flight", type=int, default=in_flight, help="requests under way at once")
     parser.add_argument("--batch", type=int, default=0, metavar="N", help="start N executions per request")
@@ -97,7 +97,9 @@ async def _with_node(
 async def _node(options: Options) -> AsyncIterator[Node]:
     if options.url is not None:
         address = urlsplit(options.url)
-        yield Node(address.hostname or "127.0.0.1", address.port or 80, (), 0.0)
+        node = Node(address.hostname or "127.0.0.1", address.port or 80, (), 0.0)
+        await deploy_steps(node)
+        yield node
         return
     slots = options.slots or ("auto" if options.nodes == 1 else "1")
     async with running_nodes(

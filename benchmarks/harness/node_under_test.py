@@ -18,12 +18,14 @@ from typing import Any
 
 from benchmarks.harness.load_client import get, post, send_request
 from benchmarks.harness.node_source import program_and_folder
-from benchmarks.harness.report import children_of
+from benchmarks.harness.project import ApplyFailed, apply_project, file_of
+from benchmarks.harness.report import descendants_of
 from node.process.bootstrap import free_port
 
 START_S_MAX = 120.0
 FORM_S_MAX = 90.0
 STOP_S_MAX = 30.0
+STEPS = ("benchmarks.steps",)
 
 
 class NodeFailed(Exception):
@@ -53,7 +55,7 @@ class Node:
         )
         for name, pid in zip(names, self.pids, strict=True):
             groups[name] = [pid]
-        groups["runners"] = [child for pid in self.pids for child in children_of(pid)]
+        groups["runners"] = [child for pid in self.pids for child in descendants_of(pid)]
         return groups
 
 
@@ -69,7 +71,7 @@ class NodeProcess:
         self._command = [
             *(*program, "start", "--data-dir", str(directory / name)),
             *("--api", f"127.0.0.1:{self.api_port}", "--cluster", f"127.0.0.1:{self.cluster_port}"),
-            *("--load", "benchmarks.steps", "--log-level", "warning", *options),
+            *("--log-level", "warning", *options),
         ]
         self.process = self._launch()
 
@@ -123,12 +125,19 @@ async def running_nodes(
     ask: str = "leader",
     options: Sequence[str] = (),
     tree: Path | None = None,
+    steps: Sequence[str] = STEPS,
+    uses_load: bool = False,
 ) -> AsyncIterator[Node]:
     """Start a fresh cluster of `nodes` voters followed by `workers` workers, and wait until it has formed.
 
     `ask` selects whether the load goes to the leader or a follower. `options` are extra options for `start`, and `tree`
     is the checkout whose code runs. `voters` is the value of `--voters`. `regions` has each node's region.
+
+    The modules in `steps` are deployed as a project. With `uses_load`, the nodes get them with `--load` instead. That
+    is for comparisons with older releases, and for benchmarks in which `slots` must limit steps that only wait.
     """
+    if uses_load:
+        options = [*options, *(word for module in steps for word in ("--load", module))]
     directory = Path(tempfile.mkdtemp(prefix="thaiyyal-bench-", dir=data_parent))
     started = monotonic()
     running: list[NodeProcess] = []
@@ -147,7 +156,7 @@ async def running_nodes(
         leads = await wait_formed(running[:nodes], voters=voters)
         first = leads if ask == "leader" or nodes == 1 else (leads + 1) % nodes
         order = running[first:nodes] + running[:first] + running[nodes:]
-        yield Node(
+        target = Node(
             "127.0.0.1",
             order[0].api_port,
             tuple(node.process.pid for node in order),
@@ -155,6 +164,9 @@ async def running_nodes(
             tuple(node.api_port for node in order[1:]),
             tuple(order),
         )
+        if steps and not uses_load:
+            await deploy_steps(target, steps, tree)
+        yield target
         for node in running:
             if node.process.poll() is not None:
                 raise NodeFailed(f"a node ended during the run:\n{node.log.read_text()[-4000:]}")
@@ -163,6 +175,15 @@ async def running_nodes(
         for node in running:
             await loop.run_in_executor(None, node.stop)
         shutil.rmtree(directory, ignore_errors=True)
+
+
+async def deploy_steps(node: Node, modules: Sequence[str] = STEPS, tree: Path | None = None) -> None:
+    """Apply these modules as the steps of a project. Raises `NodeFailed`."""
+    files = [file_of(module) for module in modules]
+    try:
+        await asyncio.to_thread(apply_project, f"{node.host}:{node.port}", steps=files, tree=tree)
+    except ApplyFailed as error:
+        raise NodeFailed(str(error)) from None
 
 
 async def wait_formed(running: list[NodeProcess], wait_s: float = FORM_S_MAX, *, voters: int = 0) -> int:

@@ -8,7 +8,9 @@ import os
 import platform
 import subprocess
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -96,6 +98,14 @@ def children_of(pid: int) -> list[int]:
     return sorted(found)
 
 
+def descendants_of(pid: int) -> list[int]:
+    """Return the pids of all descendants. A node's runners are children of the process that they were forked from."""
+    try:
+        return [each for child in children_of(pid) for each in (child, *descendants_of(child))]
+    except (FileNotFoundError, ProcessLookupError):
+        return []
+
+
 class CpuMeter:
     """Measures the CPU use of process groups since the meter was created, as a percentage of one core."""
 
@@ -103,19 +113,24 @@ class CpuMeter:
         self._groups = {name: list(pids) for name, pids in groups.items()}
         self._before = self._now()
 
-    def _now(self) -> dict[int, float]:
-        return {pid: process_use(pid).cpu_s for pids in self._groups.values() for pid in pids}
+    def _now(self) -> dict[int, ProcessUse]:
+        """Return the use of each process that has not exited."""
+        found = {}
+        for pid in chain.from_iterable(self._groups.values()):
+            with suppress(FileNotFoundError, ProcessLookupError):
+                found[pid] = process_use(pid)
+        return found
 
     def figures(self, seconds: float) -> dict[str, Any]:
         """`cpu_percent` and `rss_mib` per group; memory is the sum over the group now."""
         after = self._now()
+        groups = {name: after.keys() & pids for name, pids in self._groups.items()}
         cpu = {
-            name: round(sum(after[pid] - self._before[pid] for pid in pids) / seconds * 100, 1)
-            for name, pids in self._groups.items()
+            name: round(sum(after[pid].cpu_s - self._before[pid].cpu_s for pid in pids) / seconds * 100, 1)
+            for name, pids in groups.items()
         }
         rss = {
-            name: round(sum(process_use(pid).rss_bytes for pid in pids) / 2**20, 1)
-            for name, pids in self._groups.items()
+            name: round(sum(after[pid].rss_bytes for pid in pids) / 2**20, 1) for name, pids in groups.items()
         }
         return {"cpu_percent": cpu, "rss_mib": rss}
 

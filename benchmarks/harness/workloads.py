@@ -60,8 +60,8 @@ def write_chain(length: int) -> Workload:
 
 
 def pure_chain(level: int) -> Workload:
-    """W2p: ten pure steps in a row, which make one task."""
-    payload = _chain(level, "w2p", "expression", {"expression": "input + 1"}, CHAIN)
+    """W2p: ten pure Python steps in a row, which make one task."""
+    payload = _chain(level, "w2p", "add_one_pure", {}, CHAIN)
     return Workload("w2p", f"W2p chain of {CHAIN} pure steps", payload, 0, b'"final_output":11')
 
 

@@ -207,9 +207,9 @@ def verdict_of(reads: Sequence[Read]) -> tuple[bool, str]:
 
 async def measure(day_s: float, per_s: float, seed: int) -> DailyLoad:
     """Run the load on a fresh node."""
-    options = ("--load", "benchmarks.optimizer.ends_steps")
+    steps = ["benchmarks.optimizer.ends_steps"]
     async with (
-        running_nodes(nodes=1, data_parent=None, slots="2", options=options) as node,
+        running_nodes(nodes=1, data_parent=None, slots="2", steps=steps) as node,
         Client([f"{node.host}:{node.port}"]) as client,
     ):
         days = DailyLoad(client, day_s=day_s, per_s=per_s, rng=random.Random(seed))

@@ -1,4 +1,4 @@
-"""The step that the ETA benchmark loads into its node."""
+"""The step that the ETA benchmark deploys."""
 
 from __future__ import annotations
 

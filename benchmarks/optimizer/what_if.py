@@ -128,7 +128,7 @@ async def _wait_for_tables(client: Client) -> None:
 
 async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, LoadResult]:
     async with (
-        running_nodes(nodes=1, workers=nodes - 1, data_parent=None, slots=str(slots)) as node,
+        running_nodes(nodes=1, workers=nodes - 1, data_parent=None, slots=str(slots), uses_load=True) as node,
         Client(f"http://{node.host}:{node.port}") as client,
     ):
         async with asyncio.timeout(60):
@@ -167,7 +167,7 @@ async def _on_cluster(nodes: int, slots: int, seconds: float) -> dict[str, LoadR
 async def _time_of_many(executions: int) -> tuple[float, dict[str, Any]]:
     """Time a simulation of many four-step executions. 10,000 of them reach the limit on replayed attempts."""
     async with (
-        running_nodes(nodes=1, data_parent=None, slots="2") as node,
+        running_nodes(nodes=1, data_parent=None, slots="2", uses_load=True) as node,
         Client(f"http://{node.host}:{node.port}") as client,
     ):
         await client.register_workflow(WORKFLOWS["many"], workflow_id="many")

@@ -3,9 +3,11 @@
     python -m benchmarks.peers      everything, about 35 minutes
     python -m benchmarks.peers --only thaiyyal,restate --seconds 3 --rounds 1
     python -m benchmarks.peers --code      W2 and W3 as workflow functions, against Restate and DBOS
+    python -m benchmarks.peers --ratios    graphs and functions against Restate and the last release, about 6 minutes
 
 The peers are first installed into build/peers. Repeat the same command to resume an interrupted run. The table is also
-written to build/peers/table.md and, with --docs, to docs/concepts/comparison.md.
+written to build/peers/table.md and, with --docs, to docs/concepts/comparison.md. With --ratios, --docs also updates
+README.md.
 
 Thaiyyal Node runs as the single-file executable named by THAIYYAL_BENCH_FILE. By default, one is built into
 build/single-file.
@@ -32,7 +34,7 @@ from benchmarks.harness.load_client import UnexpectedResponse
 from benchmarks.harness.node_source import VARIABLE, built_file, chosen_file, python_of_nodes
 from benchmarks.harness.node_under_test import NodeFailed
 from benchmarks.harness.report import machine, write_json
-from benchmarks.peers import celery_redis, dbos_sql, restate, thaiyyal_node
+from benchmarks.peers import celery_redis, dbos_sql, ratios, restate, thaiyyal_node
 from benchmarks.peers.child_processes import PeerFailed
 from benchmarks.peers.installation import install
 from benchmarks.peers.measurement import OVERTIME_S, WORKLOADS, Workload, busy_percent, measure
@@ -64,7 +66,7 @@ async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, 
             print(f"round {round_number} of {settings['rounds']}: {system.name}", flush=True)
             others_percent = await busy_percent()
             try:
-                figures = await run_once(system, settings["seconds"])
+                figures = await run_once(system, settings["seconds"], settings["workloads"])
             except (PeerFailed, NodeFailed) as error:
                 print(f"  left out, its figures would be worth nothing: {error}", flush=True)
                 continue
@@ -73,16 +75,18 @@ async def run_all(systems: list[System], settings: dict[str, Any]) -> dict[str, 
     return report
 
 
-async def run_once(system: System, seconds: float) -> dict[str, Any]:
-    """Start a fresh instance and run all workloads. A failed workload records its error instead of figures."""
+async def run_once(system: System, seconds: float, workloads: list[str]) -> dict[str, Any]:
+    """Start a fresh instance and run the workloads. A failed workload records its error instead of figures."""
     figures: dict[str, Any] = {}
     data = Path(tempfile.mkdtemp(prefix=f"peers-{system.name}-"))
     try:
         async with system.start(DIRECTORY.resolve(), data) as running:
             for workload in WORKLOADS:
-                if (call := system.calls.get(workload.call)) is None:
+                if workload.name not in workloads or (call := system.calls.get(workload.call)) is None:
                     continue
-                figures[workload.name] = result = await _measured(workload, call, running, seconds)
+                figures[workload.name] = result = await _measured(
+                    workload, call, running, seconds, system.warm_up_s
+                )
                 print(f"  {workload.title}: {_text(result)} {workload.unit}", flush=True)
                 if result.get("failed") == UNANSWERED:
                     break  # the system is still busy, which would invalidate later workloads
@@ -91,9 +95,11 @@ async def run_once(system: System, seconds: float) -> dict[str, Any]:
     return figures
 
 
-async def _measured(workload: Workload, call: Call, running: RunningSystem, seconds: float) -> dict[str, Any]:
+async def _measured(
+    workload: Workload, call: Call, running: RunningSystem, seconds: float, warm_up_s: float
+) -> dict[str, Any]:
     try:
-        return await measure(workload, call, running, seconds=seconds)
+        return await measure(workload, call, running, seconds=seconds, warm_up_s=warm_up_s)
     except UnexpectedResponse as error:
         return {"failed": str(error)[:200]}
     except TimeoutError:
@@ -115,18 +121,35 @@ def _resume_or_create_report(settings: dict[str, Any]) -> dict[str, Any]:
     return {"settings": settings, "began": now, "machine": machine(), "runs": {}}
 
 
+def _systems_for_ratios() -> list[System]:
+    """Return the systems of `--ratios`."""
+    names = {name for row in ratios.ROWS for name in (row.system, row.baseline)}
+    return [
+        each
+        for each in (thaiyyal_node.RELEASE, *SYSTEMS.values(), *thaiyyal_node.CODE_SYSTEMS)
+        if each.name in names
+    ]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument(
         "--only", metavar="NAME,...", help=f"of {', '.join(SYSTEMS)}; a name means all that begin with it"
     )
-    parser.add_argument("--seconds", type=float, default=5.0, help="of load for each workload")
+    parser.add_argument(
+        "--seconds", type=float, help="of load for each workload; default: 5, or 3 with --ratios"
+    )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--docs", action="store_true", help=f"write the table into {DOCS} too")
     parser.add_argument(
         "--code", action="store_true", help="compare workflow functions with Restate and DBOS"
     )
+    parser.add_argument(
+        "--ratios", action="store_true", help="compare one node with Restate and the last release"
+    )
     chosen = parser.parse_args()
+    if chosen.ratios and (chosen.only or chosen.code):
+        parser.error("--ratios cannot be combined with --only or --code")
     if chosen.code and (chosen.only or chosen.docs):
         parser.error("--code cannot be combined with --only or --docs")
     wanted = chosen.only.split(",") if chosen.only else [""]
@@ -136,11 +159,14 @@ def main() -> None:
         systems = thaiyyal_node.CODE_SYSTEMS + [
             replace(each, calls={name: each.calls[name] for name in CODE_WORKLOADS}) for each in others
         ]
+    if chosen.ratios:
+        systems = _systems_for_ratios()
     if not systems:
         parser.error(f"--only knows {', '.join(SYSTEMS)}")
     settings = {
         "systems": [system.name for system in systems],
-        "seconds": chosen.seconds,
+        "seconds": chosen.seconds or (3.0 if chosen.ratios else 5.0),
+        "workloads": list(ratios.COLUMNS) if chosen.ratios else [each.name for each in WORKLOADS],
         "rounds": chosen.rounds,
         "commit": machine()["commit"],
     }
@@ -152,10 +178,12 @@ def main() -> None:
         report = uvloop.run(run_all(systems, settings))
     except (KeyboardInterrupt, asyncio.CancelledError):
         raise SystemExit("interrupted: the same command goes on from here") from None
-    table = table_of(report, systems)
+    table = ratios.ratio_table(report) if chosen.ratios else table_of(report, systems)
     print(table)
     (DIRECTORY / "table.md").write_text(table)
-    if chosen.docs:
+    if chosen.docs and chosen.ratios:
+        ratios.write_docs(report, DOCS, Path("README.md"))
+    elif chosen.docs:
         replace_in(DOCS, table)
     RESULTS.rename(RESULTS.with_name("results-last.json"))
 

@@ -15,7 +15,6 @@ from benchmarks.harness.workloads import CHAIN, FAN_OUT
 from benchmarks.peers.systems import Call, RunningSystem
 from benchmarks.w5 import PAUSE_S
 
-WARM_UP_S: Final = 1.0
 WAITING: Final = 10_000
 OVERTIME_S: Final = 90.0
 """The grace period for requests in flight when the load ends. 1,600 steps through a DBOS queue need most of it."""
@@ -45,24 +44,24 @@ WORKLOADS: Final = (
 
 
 async def measure(
-    workload: Workload, call: Call, running: RunningSystem, *, seconds: float
+    workload: Workload, call: Call, running: RunningSystem, *, seconds: float, warm_up_s: float
 ) -> dict[str, Any]:
     """Return `value` in the workload's unit, latencies, and resource use. Raises `UnexpectedResponse` or
     `TimeoutError`.
     """
-    async with asyncio.timeout(WARM_UP_S + seconds + OVERTIME_S):
+    async with asyncio.timeout(warm_up_s + seconds + OVERTIME_S):
         if workload.name == "w5":
             return await _at_idle(call, running, seconds)
         if workload.name == "w4":
             return await _under_load(workload, call, running, seconds=4 * seconds, requests=WAITING)
-        await _load(call).run(running.host, running.port, in_flight=workload.in_flight, seconds=WARM_UP_S)
+        await _load(call).run(running.host, running.port, in_flight=workload.in_flight, seconds=warm_up_s)
         return await _under_load(workload, call, running, seconds=seconds)
 
 
 async def busy_percent() -> float:
     """Return the current CPU use across all cores. Between two runs, this is the background load."""
     before = _processor_times()
-    await asyncio.sleep(2.0)
+    await asyncio.sleep(1.0)
     spent = [now - then for then, now in zip(before, _processor_times(), strict=True)]
     idle = spent[3] + spent[4]  # waiting for the disk is idle, too
     return 100 * (1 - idle / max(1, sum(spent)))

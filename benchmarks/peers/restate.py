@@ -104,6 +104,7 @@ def _system(
         calls=calls_by_path({workload: f"/Flows/{path}" for workload, path in calls.items()}),
         start=_start(nodes),
         nodes=nodes,
+        warm_up_s=2.0,  # Node.js needs time to compile the service.
     )
 
 

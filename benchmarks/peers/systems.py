@@ -33,7 +33,7 @@ class System:
     """One configuration of an engine that runs the workloads.
 
     `calls` omits workloads that would show nothing new for it. `start` takes the peers' installation directory and a
-    data directory for this run.
+    data directory for this run. `warm_up_s` is the unmeasured load before each workload.
     """
 
     name: str
@@ -44,6 +44,7 @@ class System:
     calls: Mapping[str, Call]
     start: Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]
     nodes: int = 1
+    warm_up_s: float = 1.0
 
 
 def calls_by_path(paths: Mapping[str, str]) -> dict[str, Call]:

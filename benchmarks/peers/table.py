@@ -22,7 +22,7 @@ _PAIRS: Final = (("thaiyyal", "restate"), ("thaiyyal-3", "restate-3"))
 def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
     """Return Markdown with the test conditions, the results (best in bold), and a description of each system."""
     lines = [
-        _circumstances(report),
+        circumstances(report),
         "",
         *_ratios_to_restate(report),
         "| workload | system | median (lowest to highest) | p50 / p95 ms | CPU % of a core | memory MiB |",
@@ -36,7 +36,7 @@ def table_of(report: Mapping[str, Any], systems: Sequence[System]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _circumstances(report: Mapping[str, Any]) -> str:
+def circumstances(report: Mapping[str, Any]) -> str:
     at, settings = report["machine"], report["settings"]
     others = [run["others_percent"] for run in report["runs"].values()] or [0.0]
     python = at["python_of_nodes"].split()[0].rstrip(",")
@@ -63,23 +63,23 @@ def _ratios_to_restate(report: Mapping[str, Any]) -> list[str]:
     for workload in sorted(WORKLOADS, key=lambda each: list(SPEED_TARGETS).index(each.name)):
         target, speeds, memories = SPEED_TARGETS[workload.name], [], []
         for pair in _PAIRS:
-            runs = [[each for each in _figures(report, name, workload) if "value" in each] for name in pair]
+            runs = [[each for each in figures_of(report, name, workload) if "value" in each] for name in pair]
             if not all(runs):
                 return []
             ours, theirs = (median(each["value"] for each in good) for good in runs)
             speed = theirs / ours if workload.unit == "ms" else ours / theirs
             ours, theirs = (median(sum(each["memory_mib"].values()) for each in good) for good in runs)
-            speeds.append(_ratio(speed, is_met=speed >= target))
-            memories.append(_ratio(ours / theirs, is_met=ours / theirs <= MEMORY_TARGET))
+            speeds.append(format_ratio(speed, is_met=speed >= target))
+            memories.append(format_ratio(ours / theirs, is_met=ours / theirs <= MEMORY_TARGET))
         lines.append(f"| {workload.title} | {target:g} | {' | '.join(speeds + memories)} |")
     return [*lines, ""]
 
 
-def _ratio(value: float, *, is_met: bool) -> str:
+def format_ratio(value: float, *, is_met: bool) -> str:
     return f"{value:.2f}" if is_met else f"*{value:.2f}*"
 
 
-def _figures(report: Mapping[str, Any], system: str, workload: Workload) -> list[dict[str, Any]]:
+def figures_of(report: Mapping[str, Any], system: str, workload: Workload) -> list[dict[str, Any]]:
     """Return the result of each round in which the system ran the workload."""
     runs = [run["workloads"] for key, run in report["runs"].items() if key.split("/")[0] == system]
     return [run[workload.name] for run in runs if workload.name in run]
@@ -90,7 +90,7 @@ def _rows(workload: Workload, report: Mapping[str, Any], systems: Sequence[Syste
     measured: list[tuple[float, System, list[dict[str, Any]]]] = []
     failed: list[str] = []
     for system in systems:
-        figures = _figures(report, system.name, workload)
+        figures = figures_of(report, system.name, workload)
         good = [each for each in figures if "value" in each]
         if good:
             measured.append((median(each["value"] for each in good), system, good))
@@ -131,8 +131,8 @@ def _parts(good: Sequence[Mapping[str, Any]], figure: str) -> str:
     return ", ".join(f"{part} {median(each[figure][part] for each in good):.0f}" for part in good[0][figure])
 
 
-def replace_in(page: Path, table: str) -> None:
-    """Replace the text between the `BEGIN` and `END` markers with the table."""
-    before, _, rest = page.read_text().partition(BEGIN)
+def replace_in(page: Path, table: str, begin: str = BEGIN) -> None:
+    """Replace the text between the marker `begin` and the next `END` with the table."""
+    before, _, rest = page.read_text().partition(begin)
     _, _, after = rest.partition(END)
-    page.write_text(f"{before}{BEGIN}\n\n{table}\n{END}{after}")
+    page.write_text(f"{before}{begin}\n\n{table}\n{END}{after}")

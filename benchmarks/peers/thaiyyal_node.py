@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import json
+import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
 
-from benchmarks.harness.code_workloads import CODE_WORKLOADS, deploy_code
+from benchmarks.harness.code_workloads import SECRET, code_workloads, deploy_code
 from benchmarks.harness.engine_run import WAIT_S, register
 from benchmarks.harness.load_client import post
-from benchmarks.harness.node_under_test import running_nodes
+from benchmarks.harness.node_source import release_checkout
+from benchmarks.harness.node_under_test import STEPS, running_nodes
 from benchmarks.harness.workloads import (
     Workload,
     effectful_chain,
@@ -21,7 +24,9 @@ from benchmarks.harness.workloads import (
     start_body,
     waiting,
 )
+from benchmarks.history import LAST_RELEASE
 from benchmarks.peers.systems import Call, RunningSystem, System
+from node.identity.master_keys import new_key_text
 
 WORKLOADS = {
     workload.name: workload
@@ -35,20 +40,48 @@ def _call(workload: Workload) -> Call:
 
 
 def _start(
-    nodes: int, *, is_code: bool = False
+    nodes: int, *, code: str = "", is_release: bool = False
 ) -> Callable[[Path, Path], AbstractAsyncContextManager[RunningSystem]]:
+    """Return a system's `start`. `code` selects workflow functions, and `is_release` the last release with `--load`."""
+
     @asynccontextmanager
     async def start(_: Path, data: Path) -> AsyncIterator[RunningSystem]:
-        slots = "auto" if nodes == 1 else "1"
-        async with running_nodes(nodes=nodes, data_parent=data, slots=slots) as node:
-            for workload in WORKLOADS.values():
-                await register(node, workload)
-            if is_code:
-                await deploy_code(node)
-            groups = node.groups()
-            yield RunningSystem(node.host, node.port, {"nodes": node.pids, "runners": groups["runners"]})
+        has_secret = code == "code-secret"
+        with release_checkout(LAST_RELEASE) if is_release else nullcontext() as tree:
+            async with running_nodes(
+                nodes=nodes,
+                data_parent=data,
+                slots="auto" if nodes == 1 else "1",
+                options=_master_key_options(data) if has_secret else (),
+                tree=tree,
+                steps=() if code else STEPS,
+                uses_load=is_release,
+            ) as node:
+                if has_secret:
+                    value = json.dumps({"value": os.urandom(16).hex()}).encode()
+                    await node.processes[0].json(
+                        b"PUT" + post(f"/v1/secrets/{SECRET}", value).removeprefix(b"POST")
+                    )
+                if code:
+                    await deploy_code(node)
+                for workload in () if code else WORKLOADS.values():
+                    await register(node, workload)
+                # The first execution imports the code, and starts the process that the runners are forked from.
+                await node.processes[0].json(
+                    _call((code_workloads(code) if code else WORKLOADS)["w2"]).request
+                )
+                yield RunningSystem(
+                    node.host, node.port, {"nodes": node.pids, "runners": node.groups()["runners"]}
+                )
 
     return start
+
+
+def _master_key_options(data: Path) -> list[str]:
+    key = data / "master.key"
+    key.touch(0o600)
+    key.write_text(new_key_text(os.urandom(32)))
+    return ["--master-key-file", str(key)]
 
 
 CALLS = {name: _call(workload) for name, workload in WORKLOADS.items()}
@@ -58,7 +91,7 @@ SYSTEMS = [
         title="Thaiyyal Node",
         version=version("thaiyyal-node"),
         durability="fdatasync before each answer",
-        processes="1 node, 2 runners",
+        processes="1 node and its runners",
         calls=CALLS,
         start=_start(1),
     ),
@@ -67,20 +100,27 @@ SYSTEMS = [
         title="Thaiyyal Node",
         version=version("thaiyyal-node"),
         durability="fdatasync on 2 of 3 nodes before each answer; mutual TLS",
-        processes="3 nodes, a runner each",
+        processes="3 nodes with one slot each, and their runners",
         calls=CALLS,
         start=_start(3),
         nodes=3,
     ),
 ]
-CODE_SYSTEMS = [
-    replace(
-        each,
-        name=each.name.replace("thaiyyal", "thaiyyal-code"),
-        title="Thaiyyal Node, as code",
-        processes=f"{each.processes}, and {'1 host process' if each.nodes == 1 else 'a host process each'}",
-        calls={name: _call(workload) for name, workload in CODE_WORKLOADS.items()},
-        start=_start(each.nodes, is_code=True),
+RELEASE = replace(SYSTEMS[0], name="release", version=LAST_RELEASE, start=_start(1, is_release=True))
+
+
+def _as_code(system: System, code: str, title: str) -> System:
+    return replace(
+        system,
+        name=system.name.replace("thaiyyal", f"thaiyyal-{code}"),
+        title=f"Thaiyyal Node, {title}",
+        calls={name: _call(workload) for name, workload in code_workloads(code).items()},
+        start=_start(system.nodes, code=code),
     )
-    for each in SYSTEMS
+
+
+CODE_SYSTEMS = [
+    *(_as_code(each, "code", "as code") for each in SYSTEMS),
+    _as_code(SYSTEMS[0], "code-sync", "as code with synchronous steps"),
+    _as_code(SYSTEMS[0], "code-secret", "as code with a secret"),
 ]

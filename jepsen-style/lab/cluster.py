@@ -18,7 +18,7 @@ from lab.partitions import create_partitions, unhealthy_partitions
 from lab.shims import Shim, build
 
 OPTIONS: Final = (
-    *("--load", "lab_steps", "--slots", "1", "--allow-http", "--allow-private"),
+    *("--slots", "1", "--allow-http", "--allow-private"),
     *("--limit", "sleep_after_s=0"),  # Every waiting execution leaves memory, however near its timer is.
 )
 FAR_LOG_ENTRIES: Final = 300  # a snapshot must reach another region before three newer ones have replaced it
@@ -90,7 +90,7 @@ def cluster(
     layout: Layout | None = None,
     partitions: int = 1,
 ) -> Iterator[Cluster]:
-    """Yield a formed, healthy cluster. Raises `LabRefused` or `NodeTrouble`.
+    """Yield a healthy cluster to which the steps are deployed. Raises `LabRefused` or `NodeTrouble`.
 
     SIGTERM ends the block like Ctrl-C. Both signals also work in a background job.
     """
@@ -133,7 +133,6 @@ def cluster(
                 )
         stack.callback(nodes.close)
         for node in (*nodes.all, nodes.spare):
-            node.env["PYTHONPATH"] = f"{ROOT / 'jepsen-style' / 'steps'}:{ROOT}"
             if layout is not None:
                 node.has_session = True
                 node.env["LAB_LOG_ENTRIES"] = str(FAR_LOG_ENTRIES)
@@ -141,6 +140,7 @@ def cluster(
                 made.shims[node.host] = shim = Shim(library, directory / f"shim{node.host}")
                 node.env |= shim.env
         nodes.form()
+        nodes.all[0].apply(sorted((ROOT / "jepsen-style" / "steps").glob("*.py")))
         made.wait_whole()
         if partitions > 1:
             made.partitions.extend(create_partitions(nodes, partitions, layout))

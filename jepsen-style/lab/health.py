@@ -11,9 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from benchmarks.harness.report import descendants_of
 from lab.nodes import CLUSTER_PORT, Node
 
 FILES_MORE_MAX: Final = 24  # a leader has more peer connections, and SQLite opens readers on demand
+FILES_PER_RUNNER: Final = 6  # four channels, a process descriptor and a shared page
 TASKS_MORE_MAX: Final = 12
 MEMORY_MAX: Final = 320 << 20  # a new node uses 80 MiB, and must stay below this under any load
 SERVING: Final = ("RequestHandler.start", "RequestHandler._handle_request")
@@ -44,7 +46,16 @@ def read_health(node: Node) -> Health:
     # Which of two peers accepts their connection is random, so ignore its handler tasks. Leaked connections still show
     # up as open files.
     tasks -= Counter(dict.fromkeys(SERVING, _inbound_connections(process)))
-    return Health(len(list((process / "fd").iterdir())), pages * 4096, tasks)
+    # Runners start on demand and stay for a while. The descriptors of one that has exited still count.
+    runners = sum(b"node.worker" in _command_line(pid) for pid in descendants_of(node.process.pid))
+    return Health(len(list((process / "fd").iterdir())) - runners * FILES_PER_RUNNER, pages * 4096, tasks)
+
+
+def _command_line(pid: int) -> bytes:
+    try:
+        return Path("/proc", str(pid), "cmdline").read_bytes()
+    except OSError:  # The process has just exited.
+        return b""
 
 
 def _inbound_connections(process: Path) -> int:

@@ -15,6 +15,7 @@ from typing import Any, Final
 from urllib.error import URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
+from benchmarks.harness.project import ApplyFailed, apply_project
 from lab.network import Network
 from tests.support.nodes import fork_server
 
@@ -111,6 +112,13 @@ class Node:
         with _open(Request(self.api + path, data, headers, method=method), timeout=timeout_s) as answer:
             content = answer.read()
         return json.loads(content) if content else None
+
+    def apply(self, steps: Sequence[Path]) -> None:
+        """Deploy these files to the cluster as the steps of a project. Raises `NodeTrouble`."""
+        try:
+            apply_project(self.api, steps=steps, name="lab", environment={"THAIYYAL_API_TOKEN": self.token()})
+        except ApplyFailed as error:
+            raise NodeTrouble(f"{error}\n{self.log_end()}") from None
 
     def wait_ready(self) -> None:
         """Wait until the node accepts starts. Raises `NodeTrouble`."""

@@ -16,6 +16,7 @@ BROKEN = {  # bug -> (options of a run that exposes it, the checker that must re
     "no-slots": ("--nodes 1 --faults none --time 5 --workloads queue", "queue"),
     "new-child": ("--nodes 1 --faults none --time 20 --workloads payments", "payments"),
     "lost-events": ("--nodes 1 --faults none --time 5 --workloads history", "history"),
+    "impatient-stop": ("--nodes 1 --faults none --time 12 --workloads isolation", "isolation"),
     "stale-reads": ("--nodes 3 --faults none --time 10 --workloads register", "register"),
     "wall-clock-lease": (
         "--nodes 3 --faults partition-leader --time 25 --workloads register",

@@ -46,6 +46,13 @@ def test_no_money_is_lost_under_partitions_and_kills(workload: str, tmp_path: Pa
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
 
 
+def test_no_payment_is_in_doubt_beside_steps_that_time_out_block_leak_and_crash(tmp_path: Path) -> None:
+    seed, time_s, nodes = (fresh_seed(), 120, 3) if ENDURANCE else (1, 20, 1)
+    options = f"--workloads isolation --faults none --nodes {nodes} --workers 0 --time {time_s} --seed {seed}"
+    done = run(tmp_path / "run", *options.split())
+    assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
+
+
 def test_every_guarantee_holds_when_the_region_of_the_leader_never_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,21 +1,24 @@
 """An order workflow uses the features together, and every report must agree with the payment service."""
 
 import json
+import os
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
+from benchmarks.harness.project import write_project
+from node.identity.master_keys import new_key_text
 from tests.process.order_scenario import workflows
 from tests.process.order_scenario.shop import Shop
 from tests.process.order_scenario.workflows import FEE, SHIPPING
-from tests.support.code_packages import deploy
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import run_cli
 from tests.support.nodes.partitions import create_partition
-from tests.support.rigs.classified_data import flow, node_options, step
+from tests.support.rigs.classified_data import flow, step
 from tests.support.servers.ledger import Behaviour, ledger
 from tests.waiting import eventually
 from thaiyyal import ApiError
@@ -42,7 +45,9 @@ def test_every_report_also_agrees_if_the_tenant_changes_its_partition_after_each
 
 @contextmanager
 def running_shop(directory, tenant):
-    options = (*node_options(directory), "--load", "tests.process.order_scenario.steps")
+    key = directory / "master.key"
+    key.write_text(new_key_text(os.urandom(32)))
+    options = ("--slots", "1", "--allow-http", "--allow-localhost", "--master-key-file", str(key))
     with (
         ledger() as payments,
         running_cluster(directory, options=options) as cluster,
@@ -51,8 +56,16 @@ def running_shop(directory, tenant):
         yield shop
 
 
+def apply_the_project(shop):
+    folder, here = shop.cluster.directory / "project", Path(__file__).parent
+    write_project(folder, "shop", steps=[here / "steps.py"], workflows=[here / "statement.py"])
+    applied = run_cli("apply", str(folder), "--tenant", shop.tenant, node=shop.nodes()[0])
+    assert applied.returncode == 0, applied.stdout + applied.stderr
+
+
 def open_the_shop(shop):
     admin = shop.admin
+    apply_the_project(shop)
     admin.cost.set_prices(workflows.PRICES)
     admin.access.put_rules(workflows.RULES)
     admin.register_workflow(workflows.charge(shop.payments.url("pay")), workflow_id="charge")
@@ -60,7 +73,6 @@ def open_the_shop(shop):
     shop.webhook_path = admin.webhooks.put("orders", workflows.WEBHOOK).url
     shop.operator_token = admin.access.create_token("operator", role="operator")
     shop.operator = shop.client_with(shop.operator_token)
-    deploy(admin, workflows.STATEMENT)
     shop.statement = admin.start(workflow_id="statement", inputs={"accountant": "cy@example.org"}).id
 
 
