@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -38,6 +38,7 @@ from node.language.packages.segments import SegmentRules
 from node.language.policies.node_labels import with_labels
 from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
+from node.language.v2.expressions.templates import StepData
 from node.language.v2.key_scopes import key_owner_of, key_scopes_of
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.approval_decisions import approver_requirements_of
@@ -112,6 +113,22 @@ class Plan:
     def code_step(self) -> int | None:
         """Return the step that runs a workflow function, or None for a graph workflow."""
         return next((step.index for step in self.steps if is_code_step(step.step, self.level)), None)
+
+    @cached_property
+    def written_data(self) -> Mapping[str, Mapping[str, Any]]:
+        """Return the data of each step other than a `task`, as the definition has it, by step ID."""
+        return {step.id: step.step.raw or {} for step in self.steps if step.type != "task"}
+
+    @cached_property
+    def python_calls(self) -> frozenset[int]:
+        """Return the segments through which a workflow function calls Python steps that read only their arguments."""
+        return frozenset(
+            segment.index
+            for segment in (() if self.code_step is None else self.segments)
+            if segment.scope
+            and not segment.shared_state
+            and all(_reads_only_arguments(self.steps[index]) for index in segment.steps)
+        )
 
     @cached_property
     def has_handlers(self) -> bool:
@@ -197,6 +214,12 @@ class Plan:
             if step.type == "approval"
         }
         return {index: deciders for index, deciders in found.items() if deciders != ApproverRequirements()}
+
+
+def _reads_only_arguments(step: StepPlan) -> bool:
+    data, is_python = step.step.data, step.type == "task" or (step.step_type and step.step_type.package)
+    expressions = data.expressions if isinstance(data, StepData) else ()
+    return bool(is_python) and all(each.names <= {"item", "secrets"} for each in expressions)
 
 
 def compile_plan(definition: Definition, settings: Settings | None = None) -> Plan:

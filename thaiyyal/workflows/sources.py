@@ -23,6 +23,7 @@ from thaiyyal.workflows.errors import WorkflowInvalid
 
 UNKNOWN: Final[Any] = object()
 """The value of an expression that is known only when the function runs."""
+_KNOWN_FILES_MAX: Final = 1000
 _THAIYYAL: Final = os.path.join(Path(__file__).parent.parent, "")
 _CONTAINER_ITEMS_MAX: Final = 1000
 _LAYERS_MAX: Final = 20
@@ -39,6 +40,7 @@ class OwnFiles:
         root = file.parents[min(depth, len(file.parents) - 1)]
         self._root = "" if root == Path() else os.path.join(root, "")
         self._installed: set[str] | None = None
+        self._known: dict[str, bool] = {}
         name = self.name_of(str(file))
         for record in root.glob("*.dist-info/RECORD"):  # A package shares its folder with its dependencies.
             names = {row[0] for row in csv.reader(record.read_text("utf-8").splitlines()) if row}
@@ -55,6 +57,14 @@ class OwnFiles:
         return any(str(each) in self and each.exists() for each in files)
 
     def __contains__(self, file: Any) -> bool:
+        is_own = self._known.get(file)
+        if is_own is None:
+            is_own = self._is_own(file)
+            if len(self._known) < _KNOWN_FILES_MAX:
+                self._known[file] = is_own
+        return is_own
+
+    def _is_own(self, file: str) -> bool:
         if not file.startswith(self._root) or file.startswith((_THAIYYAL, "<")):
             return False
         name = self.name_of(file)

@@ -44,7 +44,7 @@ from node.language.runtime.breakpoints import BreakpointEvaluator
 from node.language.runtime.input_digest import compute_input_digest
 from node.language.steps.base import RunState, Services, Suspend
 from node.language.v2.plan import ITEM, context_names
-from node.language.v2.steps.code import TURN, spawn_of_turn
+from node.language.v2.steps.code import TURN, has_session, spawn_of_turn
 from node.language.v2.steps.control import first_index_of
 from node.language.v2.value_previews import preview_value
 from node.language.values import Value
@@ -369,7 +369,7 @@ class _SegmentRun:
     problems: tuple[tuple[str, str], ...] = ()
     """The errors from evaluating breakpoint conditions."""
 
-    def __init__(self, plan: Plan, task: Task, services: Services) -> None:
+    def __init__(self, plan: Plan, task: Task, services: Services, *, is_inspected: bool = False) -> None:
         evaluator = None
         if task.stops is not None:
             evaluator = BreakpointEvaluator(plan, task, task.stops, services)
@@ -386,8 +386,10 @@ class _SegmentRun:
         for index, encoded in task.inputs.items():
             state.results[steps[index].id] = codec.decode(encoded)
         is_test_run = GIVEN in plan.definition.step_types
-        if (task.state is None or plan.level == 2 or is_test_run or task.has_new_inputs) and (
-            task.context is not None or plan.definition.inputs
+        if (
+            (task.state is None or plan.level == 2 or is_test_run or task.has_new_inputs)
+            and (task.context is not None or plan.definition.inputs)
+            and (plan.code_step is None or is_inspected or is_test_run or _reads_inputs(plan, task))
         ):
             given = codec.decode(task.context) if task.context is not None else None
             state.inputs = self._bind_inputs(extract_provided_values(state, given) if is_test_run else given)
@@ -513,7 +515,7 @@ class _SegmentRun:
         if suspend.kind == TURN:
             step = handover.step
             try:
-                spawn = spawn_of_turn(step.index, suspend.data, (each.step for each in self.plan.steps))
+                spawn = spawn_of_turn(step.index, suspend.data, self.plan.written_data)
             except StepFailed as failed:
                 return self.finished(StepError(failed.code, str(failed), step.id, retryable=False))
             return SegmentResult({}, (), None, {}, spawn=spawn, problems=self.problems)
@@ -557,10 +559,19 @@ class _SegmentRun:
         )
 
 
+def _reads_inputs(plan: Plan, task: Task) -> bool:
+    """Return whether a task of a code workflow may read the inputs, which a suspended function already has."""
+    if task.stops is not None:
+        return True
+    if plan.segments[task.segment].steps[0] == plan.code_step:
+        return not has_session(task.resume)
+    return task.segment not in plan.python_calls
+
+
 def initial_task_state(plan: Plan, task: Task) -> RunState:
     """Return the state that the task's first step sees. Raises `StepFailed` or `CodecError`."""
     try:
-        return _SegmentRun(plan, task, _NO_SERVICES).state
+        return _SegmentRun(plan, task, _NO_SERVICES, is_inspected=True).state
     except _WalkAborted as stopped:
         raise StepFailed(stopped.error.message, code=stopped.error.code, retryable=False) from None
 

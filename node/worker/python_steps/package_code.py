@@ -150,7 +150,12 @@ class PackageCode:
             raise to_step_failure(error) from error
         if self._sweep is None:
             self._discard_idle()
-        return from_result(response, f"workflow {name}")
+        origin = f"workflow {name}"
+        if "calls" not in response or "generated" in response:
+            return from_result(response, origin)
+        for call in response["calls"]:  # Only the arguments are values of the function.
+            call[1] = from_result(dict(call[1]), origin)
+        return response
 
     def _discard_idle(self) -> None:
         self._turns.discard_idle()

@@ -23,11 +23,14 @@ from thaiyyal.workflows.guards import unguarded
 
 bytes_max: Final = 62 * 1024 * 1024
 """The maximum size of the arguments of one call, or of the result of a workflow function."""
+_SMALL: Final = 1000
 _DEPTH_MAX: Final = 240  # The engine allows 250 levels, and a turn adds a few.
 
 
 def stored_copy(value: Any, what: str) -> Any:
     """Return the value as the engine stores it, or raise `StepFailed`."""
+    if type(value) is dict and len(value) < _SMALL and _are_simple(value):
+        return dict(value)
     try:
         packed = pack(value)
         if len(packed) > bytes_max:
@@ -40,6 +43,21 @@ def stored_copy(value: Any, what: str) -> Any:
     except (NotPlain, UnicodeError) as error:
         reason = "text that is not valid Unicode" if isinstance(error, UnicodeError) else error
         raise _not_storable(what, reason) from None
+
+
+def _are_simple(fields: dict[Any, Any]) -> bool:
+    """Return whether all names and values are short scalars, which are stored unchanged."""
+    for name, value in fields.items():
+        kind = type(value)
+        if not (type(name) is str and len(name) < _SMALL and name.isascii()) or not (
+            len(value) < _SMALL and value.isascii()
+            if kind is str
+            else value.bit_length() < 64
+            if kind is int
+            else kind is bool or value is None
+        ):
+            return False
+    return True
 
 
 def _not_storable(what: str, reason: object) -> StepFailed:
@@ -56,6 +74,12 @@ def dump_arguments(
 
     `complete` is `GeneratedValues.complete`.
     """
+    hints = hints_of(function)
+    for name, each in arguments.items():
+        if type(each) is not hints.get(name) or type(each) not in (str, int, bool) or name == "return":
+            break
+    else:  # the usual case, which needs no conversion
+        return dict(arguments)
     try:
         with unguarded():
             return {

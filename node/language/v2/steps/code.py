@@ -6,7 +6,7 @@ node/coordinator/run/calls/.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Annotated, Any, Final
 
@@ -76,6 +76,11 @@ def with_exact_calls(steps: tuple[Step, ...], types: Mapping[str, StepType]) -> 
     return tuple(replace(step, is_exact=True) if step.type in exact else step for step in steps)
 
 
+def has_session(turn_input: bytes | None) -> bool:
+    """Return whether an encoded `CallHistory.turn_input` continues a suspended function. Its first item says so."""
+    return turn_input is not None and turn_input[1:2] not in (b"", b"\xc0")
+
+
 def turn_request(
     step: Step, execution_id: str, inputs: Mapping[str, Value], turn_input: Value
 ) -> dict[str, Value]:
@@ -104,10 +109,10 @@ def turn_request(
     return request
 
 
-def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step]) -> Spawn:
+def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Mapping[str, Any]]) -> Spawn:
     """Convert the response to a turn. Calls and generated values become loop items, and the session becomes `carry`.
 
-    `steps` are those of the workflow. Raises `StepFailed` if the response is malformed or does not match them.
+    `data` is `Plan.written_data`. Raises `StepFailed` if the response is malformed or does not match it.
     """
     if response.get("session") is None:
         return Spawn(step, [], 0, 0, turn=Turn())
@@ -120,7 +125,6 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], steps: Iterable[Step])
         raise StepFailed(
             f"the response of the function is invalid: {error}", code="result_invalid", retryable=False
         ) from None
-    data = {each.id: each.raw or {} for each in steps if each.type != "task"}
     for name, arguments, location, _ in found.calls:
         for field, deployed in data.get(name, {}).items():
             if field in arguments and not _agrees(deployed, arguments[field]):
