@@ -28,7 +28,9 @@ Effect = Literal["pure", "read", "write", "wait"]
 Stream = Literal["log", "stdout", "stderr"]
 """The source of a log line: `ctx.log`, or one of the two standard streams."""
 
-BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows", "call"]
+BrokerRequestKind = Literal[
+    "may_use", "connect", "secret", "token", "certificate", "client", "fared", "rows", "call"
+]
 """The kinds of request that a step can send to its node's `AccessBroker`."""
 
 SECRET_NOT_READY: Final = "store_unavailable"  # noqa: S105 - an error code

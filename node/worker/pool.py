@@ -314,6 +314,7 @@ class WorkerPool:
             headroom -= group.grow(self._default.least, max(least, 0 if self._is_memory_low else headroom))
             if group.has_extra_runners:
                 self._schedule_maintenance()
+        self.sandboxes.grow()
         self._assign_backlogs()
 
     def _schedule_maintenance(self) -> None:
@@ -336,6 +337,7 @@ class WorkerPool:
         assert self.packages is not None
         self._plans.forget_package(pin, self._all_runners())
         self.packages.forget(pin)
+        self.sandboxes.forget(pin)
 
     def _connections_of(self, runner: RunnerSlot) -> ConnectionTable:
         assert self.packages is not None, "only the steps of packages have connections"

@@ -336,6 +336,8 @@ class AccessBroker:
         `is_urgent` means that the request blocks other tasks. Raises `StepRefused`, or any error of the provider.
         """
         kind = session.kind
+        if what == "may_use":  # See leak_detector.py.
+            return self.verdict(session, kind.step_id, "use", resource).answer == "yes"
         if what in _HTTP_STEP_REQUESTS and step and step == kind.http_step:
             return await self.fetch(session, step, what, resource)  # The provider checks the policies.
         if (what == "rows" and step in kind.analytics_steps) or (what == "call" and kind.existing_connection):

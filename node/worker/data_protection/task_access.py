@@ -14,6 +14,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import Any, Final
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
@@ -37,6 +38,8 @@ from node.worker.data_protection.redaction import (
 )
 from node.worker.data_protection.result_encryption import encrypt_error, encrypt_result
 from node.worker.data_protection.task_transform import TaskTransform
+from node.worker.hosts.leak_detector import TaskLeaks
+from thaiyyal.contract.serialization import pack
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _redactor_lock: Final = threading.Lock()
@@ -56,6 +59,7 @@ class TaskAccess:
         "_redactor",
         "_tokens",
         "history",
+        "leaks",
         "links",
         "secrets",
         "tenant",
@@ -76,6 +80,7 @@ class TaskAccess:
         """
         self.transform = transform
         self.history: DeferredHistory | None = None
+        self.leaks: TaskLeaks | None = None
         self.tenant = tenant
         self.links = links
         self._encryptor = encryptor
@@ -102,6 +107,23 @@ class TaskAccess:
         assert self is not NO_ACCESS, "a task whose steps can ask has its own"
         self._redactor = Redactor(self._hidden + parts) if self._hidden else _connection_redactor(parts)
         self._hidden += parts
+
+    def _hide_leaked(self, encoded: bytes) -> None:
+        """Add the long secrets of other connections that are in `encoded` to those to redact."""
+        for name, text in self.leaks.detector.long_in(encoded, self.leaks.own) if self.leaks else ():
+            self.hide(name, text)
+
+    def _without_leaks(self, text: str) -> str:
+        """Redact the secrets of other connections from a message, including the short ones."""
+        if not (leaks := self.leaks):
+            return text
+        self._hide_leaked(packed := pack(text))
+        short = leaks.detector.short_in(packed, leaks.own, leaks.may_use)
+        return Redactor(self._hidden + short, self._tokens).text(text) if short else text
+
+    def _error_without_leaks(self, error: StepError) -> StepError:
+        self._hide_leaked(pack([str(error.code), str(error.type), str(error.item)]))
+        return replace(error, message=self._without_leaks(str(error.message)))
 
     def hide_token(self, token: str) -> None:
         """Add a workload identity token of the step to the values to redact."""
@@ -163,6 +185,9 @@ class TaskAccess:
 
         If redaction may have changed ordinary data, `fail` gets the reason, and can return a result to use instead.
         """
+        if self.leaks:
+            self._hide_leaked(msgpack.encode(replace(result, error=None)))
+            result = replace(result, error=result.error and self._error_without_leaks(result.error))
         if self._redactor is not None:
             ambiguous: list[str] = []
             result = _redacted(result, self._redactor, ambiguous if result.error is None else None)
@@ -199,6 +224,7 @@ class TaskAccess:
 
     def protect_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
         """Redact and encrypt an error that did not come from a step."""
+        error = self._error_without_leaks(error) if self.leaks else error
         if self._redactor is not None:
             error = _redacted_error(error, self._redactor)
         error = self._without_credentials(error)
@@ -207,6 +233,7 @@ class TaskAccess:
 
     def protect_value(self, value: bytes) -> bytes:
         """Redact and encrypt the details of a heartbeat."""
+        self._hide_leaked(value)
         if self._redactor is not None:
             value = self._redactor.value(value)
         value = self._credentials.marked(value)
@@ -221,6 +248,7 @@ class TaskAccess:
 
     def redacted(self, text: str) -> str:
         """Return the text with its secrets redacted and its credentials masked."""
+        text = self._without_leaks(text)
         return self._credentials.masked_text(text if self._redactor is None else self._redactor.text(text))
 
     def url_for_trace(self, url: str) -> str:
@@ -239,6 +267,11 @@ class TaskAccess:
         self, text: str, fields: dict[str, Any], step: str = ""
     ) -> tuple[str, dict[str, Any]]:
         """Protect a log line and its fields before they leave the runner. `text` must be redacted already."""
+        if self.leaks:
+            clean = self._without_leaks
+            fields = {
+                clean(name): clean(each) if type(each) is str else each for name, each in fields.items()
+            }
         if self._redactor is not None:
             fields = self._redactor.fields(fields)
         if fields:
@@ -268,10 +301,11 @@ class TaskAccess:
     @property
     def has_secrets(self) -> bool:
         """Whether the task has any secrets or credentials."""
-        return self._redactor is not None or bool(self._credentials)
+        return self._redactor is not None or bool(self._credentials) or bool(self.leaks)
 
     def redacted_value(self, value: bytes) -> bytes:
         """Return the encoded value with its secrets redacted and its credentials masked."""
+        self._hide_leaked(value)
         return self._credentials.masked(value if self._redactor is None else self._redactor.value(value))
 
     def hidden(self, classes: Collection[str]) -> HiddenValues:

@@ -1,4 +1,4 @@
-"""Finds secrets that a package host leaks from one connection into an unrelated call.
+"""Finds secrets that a package leaks from one connection into an unrelated call.
 
 These cannot be redacted like a call's own secrets. The password `postgres` of one connection would corrupt the rows of
 another. A user without access to a connection could also submit a word list and see which word is redacted. So only
@@ -11,7 +11,7 @@ from __future__ import annotations
 import heapq
 import sys
 from collections.abc import Callable, Iterator
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from node.values.secret_forms import iter_encoded_forms
 from thaiyyal.contract.serialization import pack
@@ -21,13 +21,13 @@ SecretParts = tuple[tuple[str, str], ...]
 
 LONG_CHARS_MIN: Final = 16
 tracked_secrets_max: Final = 1024
-"""The number of a host's most recent secrets that are searched for in its output."""
+"""The number of a process's most recent secrets that are searched for in its output."""
 _CHARS_MAX: Final = 512 * 1024  # total length of the tracked secrets
 _SEARCHES_MAX: Final = 64  # per message body
 
 
 class SecretLeakDetector:
-    """Indexes the secrets sent to one host. Search time does not grow with the number of secrets."""
+    """Indexes the secrets sent to one process. Search time does not grow with the number of secrets."""
 
     def __init__(self) -> None:
         self._connections: dict[tuple[str, str], str] = {}  # by part, the oldest first
@@ -36,7 +36,7 @@ class SecretLeakDetector:
         self._short = _Index("I", width=4, stride=2)
 
     def add(self, connection: str, parts: SecretParts) -> None:
-        """Track the secrets of a connection that is sent to the host."""
+        """Track the secrets of a connection that is sent to the process."""
         for part in parts:
             if self._connections.pop(part, None) is None:
                 self._chars += len(part[1])
@@ -47,17 +47,32 @@ class SecretLeakDetector:
             self._chars -= len(oldest[1])
             self._index_of(oldest).remove(oldest)
 
+    def has_others(self, own: SecretParts) -> bool:
+        """Return whether there are secrets besides `own`, which must have been added."""
+        return len(self._connections) > len(own)
+
     def long_in(self, packed: bytes, own: SecretParts) -> SecretParts:
-        """Return the long secrets found in `packed`, except for `own`, which must have been added."""
-        return self._long.found_in(packed, own) if len(self._connections) > len(own) else ()
+        """Return the long secrets found in `packed`, except for `own`."""
+        return self._long.found_in(packed, own) if self.has_others(own) else ()
 
     def short_in(self, packed: bytes, own: SecretParts, may_use: Callable[[str], bool]) -> SecretParts:
         """Return the short secrets found in `packed`, except for `own`, whose connection passes `may_use`."""
-        found = self._short.found_in(packed, own) if len(self._connections) > len(own) else ()
-        return tuple(part for part in found if may_use(self._connections[part]))
+        found = self._short.found_in(packed, own) if self.has_others(own) else ()
+        return tuple(part for part in found if may_use(self._connections.get(part, "")))
 
     def _index_of(self, part: tuple[str, str]) -> _Index:
         return self._long if len(part[1]) >= LONG_CHARS_MIN else self._short
+
+
+class TaskLeaks(NamedTuple):
+    """The leak detection for one task of a runner. It is false while the runner has no other connection's secrets."""
+
+    detector: SecretLeakDetector
+    own: SecretParts
+    may_use: Callable[[str], bool]
+
+    def __bool__(self) -> bool:
+        return self.detector.has_others(self.own)
 
 
 class _Index:
@@ -89,7 +104,9 @@ class _Index:
         if not words:
             return ()
         texts = {text for _, text in own}
-        likely = {form: part for word in words for form, part in self._forms[word] if part[1] not in texts}
+        likely = {
+            form: part for word in words for form, part in self._forms.get(word, ()) if part[1] not in texts
+        }
         searched = heapq.nsmallest(_SEARCHES_MAX, likely, key=len)
         return tuple(sorted({likely[form] for form in searched if form in packed}))
 

@@ -10,13 +10,16 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from thaiyyal.contract.certificates import FOLDER_PREFIX, StepCertificate
 
@@ -67,6 +70,17 @@ class StepCertificateSet:
             self._is_closed = True
             for each in self._issued:
                 each.close()
+
+
+def use_cryptography_once() -> None:
+    """Use the library as runners do, because its native code looks up modules by name on first use."""
+    key, name, now = ec.generate_private_key(ec.SECP256R1()), x509.Name([]), datetime.now(UTC)
+    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier("spiffe://sample")])
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now).add_extension(names, True)
+    pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+    StepCertificateSet(lambda name, text: None).add_issued(pem, "")
+    with suppress(InvalidTag):
+        AESGCM(bytes(32)).decrypt(bytes(12), bytes(16), b"")
 
 
 @cache

@@ -192,6 +192,13 @@ class RunningAttempt:
         context.run(current_attempt.set, self)
         return context.run(self._outbox.call_connection, step, request)
 
+    def may_use(self, connection: str) -> bool:
+        """Return whether the policies let the step use a connection. Blocks, so the reader thread gets False."""
+        try:
+            return threading.current_thread().name != "reader" and self.ask(self.step, "may_use", connection)
+        except StepFailed as error:
+            return error.code == "attempt_over"  # Its late output goes to the node's log.
+
     def secret(self, step: str, name: str) -> Any:
         """Fetch a secret, and redact it from the attempt's later output. Blocks. Raises `StepFailed`."""
         is_urgent = threading.current_thread().name == IO_THREAD

@@ -3,9 +3,8 @@
     task ──► the lane of its profile ──► a runner of that lane
                     └── needs a runner ──► slot_allocator.py ──► a spare runner, or a new one
 
-Nothing is started until a task needs a sandbox. From then on, a few unassigned runners wait as spares. A lane has at
-most as many runners as the pool has slots. Once a runner has a task, the pool handles it like a task in a shared
-runner.
+Nothing is started until a task needs a sandbox. From then on, a few unassigned runners wait as spares. A lane grows
+by the same rules as a group of shared runners. Once a runner has a task, the pool handles it like any other task.
 """
 
 from __future__ import annotations
@@ -34,18 +33,16 @@ from node.worker.sandbox.slot_allocator import SandboxSlot, SlotRequest, allocat
 from node.worker.sandbox.socket_handoff import ports_max
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
+from node.worker.scheduling.runner_group import wanted_runners
 from node.worker.settings import WorkerSettings
 from node.worker.shared_limit import SharedLimit
 from node.worker.supervision.child_process import LaunchSpec
-from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
 from node.worker.supervision.supervisor import SupervisorEvents, log_loss
 
 log = logging.getLogger("thaiyyal.worker")
 
 CHECK_INTERVAL_S: Final = 0.25
-CROWDED_US: Final = 2000.0
-"""A lane needs another runner if each of its runners has this much queued work, or `CROWDED_IO` I/O tasks."""
-CROWDED_IO: Final = 16
 _REMEMBERED_MAX: Final = 4096
 NOT_PROBED: Final = "the node is still starting"
 
@@ -59,6 +56,7 @@ class SandboxLane:
     example: SandboxWorkload  # the workload of one of its tasks
     backlog: TaskBacklog = field(default_factory=TaskBacklog)
     handles: list[SandboxedRunner] = field(default_factory=list)
+    wanted: int = 0  # the number of runners that it could use
     grows_from: float = 0.0  # earliest time to add a runner after a failed start
 
     def active_runners(self) -> list[RunnerSlot]:
@@ -225,6 +223,29 @@ class SandboxPool:
                 self._assign(runners[index], batch)
             self._update_demand(lane)
 
+    def grow(self) -> None:
+        """Request more runners for the lanes whose tasks need them. Call this periodically."""
+        for lane in self._lanes.values():
+            active, profile = lane.active_runners(), lane.profile
+            wanted = wanted_runners(
+                active, lane.backlog, self._settings, self._slots(), is_package=bool(profile.package)
+            )
+            lane.wanted = wanted[profile.is_io]
+            if self._is_crowded(lane) and lane not in self._crowded:
+                self._crowded[lane] = None
+                self._schedule_rebalance()
+
+    def forget(self, pin: str) -> None:
+        """Stop the runners of a removed package. Its waiting tasks are routed again."""
+        self._lane_of.clear()
+        for lane in [
+            each for each in self._lanes.values() if each.profile.package and each.profile.package.pin == pin
+        ]:
+            for each in lane.handles:
+                each.is_outdated = each.runner.is_leaving = True
+                each.runner.kill(KillReason("runner_replaced", f"the package {pin} was deleted"))
+            self._requeue(lane.backlog.take_all())
+
     def on_tasks_released(self, runner: RunnerSlot) -> None:
         """Rebalance if necessary, after a runner has finished or returned tasks."""
         if runner.is_worn or (not runner.tasks and (runner.is_leaving or self._unserved)):
@@ -276,30 +297,14 @@ class SandboxPool:
         self._finish(dispatch, dispatch.lost("not_taken", reason, started=False))
 
     def _update_demand(self, lane: SandboxLane) -> None:
-        if not lane.backlog and len(lane.handles) >= self._slots():
+        if not lane.backlog or not lane.active_runners():
             self.ready_lanes.pop(lane, None)
-            return
-        active = lane.active_runners()
-        if not lane.backlog or not active:
-            self.ready_lanes.pop(lane, None)
-        if not active:
             if lane.backlog:
                 self._unserved[lane] = None
                 self._schedule_rebalance()
-        elif lane not in self._crowded and self._is_crowded(lane, active):
-            self._crowded[lane] = None
-            self._schedule_rebalance()
 
-    def _is_crowded(self, lane: SandboxLane, active: list[RunnerSlot]) -> bool:
-        if not 0 < len(active) < self._slots() or clocks.awake() < lane.grows_from:
-            return False
-        starting = sum(not runner.is_ready for runner in active)
-        if starting:
-            return len(lane.backlog.cpu) > starting
-        return bool(lane.backlog) or all(
-            (runner.cpu > 1 and runner.cpu_cost_us > CROWDED_US) or runner.io >= CROWDED_IO
-            for runner in active
-        )
+    def _is_crowded(self, lane: SandboxLane) -> bool:
+        return 0 < len(lane.active_runners()) < lane.wanted and clocks.awake() >= lane.grows_from
 
     # ---- slots
 
@@ -317,17 +322,18 @@ class SandboxPool:
         for lane in list(self._lanes.values()):
             self._needed_at = now
             self._is_current(lane)
-            for each in lane.handles:
+            for number, each in enumerate(lane.handles):
                 each.end_if_overdue(now)
+                idle_s = (
+                    min(settings.walled_idle_s, settings.runner_idle_s) if number else settings.walled_idle_s
+                )
                 if (
                     each.runner.is_ready
                     and not each.runner.tasks
-                    and now - each.used_at > settings.walled_idle_s
+                    and not each.is_ending
+                    and now - each.used_at > idle_s
                 ):
                     each.end()
-                if each.runner in lane.active_runners()[self._slots() :]:
-                    each.is_outdated = True  # the pool has fewer slots than it had
-                    self._drain_runner(each)
             self._update_demand(lane)
             if not lane.handles and not lane.backlog:
                 del self._lanes[lane.profile]
@@ -349,9 +355,7 @@ class SandboxPool:
         if self._is_closing:
             return
         self._unserved = {lane: None for lane in self._unserved if lane.backlog}
-        self._crowded = {
-            lane: None for lane in self._crowded if self._is_crowded(lane, lane.active_runners())
-        }
+        self._crowded = {lane: None for lane in self._crowded if self._is_crowded(lane)}
         placed = [(lane, each) for lane in self._lanes.values() for each in lane.handles]
         for _, each in placed:
             if each.runner.is_worn:
@@ -417,7 +421,9 @@ class SandboxPool:
         """Start one spare runner if one is missing, unless another runner is starting."""
         if len(self._spares) >= self._settings.walled_reserve or clocks.awake() < self._reserve_from:
             return
-        if not self._starting() and any(runner.is_ready for runner in self.runners()):
+        if not self._starting() and any(
+            each.runner.is_ready and each.profile and each.profile.package is None for each in self._all()
+        ):
             try:
                 self._spares.append(self._start(None))
             except OSError as error:
@@ -456,7 +462,13 @@ class SandboxPool:
         if lane is not None:
             lane.grows_from = self._reserve_from
             for dispatch in lane.backlog.take_all() if not lane.active_runners() else ():
-                self._give_back(dispatch, reason)
+                if (package := lane.profile.package) is None:
+                    self._give_back(dispatch, reason)
+                else:
+                    error = dispatch.error(
+                        "host_not_started", f"the package {package.pin} failed to start: {why}"
+                    )
+                    self._finish(dispatch, dispatch.failed(error))
 
 
 def _slot_of(lane: SandboxLane, each: SandboxedRunner) -> SandboxSlot:

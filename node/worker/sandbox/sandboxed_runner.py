@@ -32,6 +32,7 @@ from node.worker.messages import (
     FromReady,
     FromResults,
     FromRunner,
+    FromStuck,
 )
 from node.worker.sandbox.builder import FIRST_PROCESS, PACKAGE, SandboxBuilder
 from node.worker.sandbox.folders import FolderRefused, folders_max
@@ -167,14 +168,18 @@ class SandboxedRunner:
         first = next((ticket for ticket, dispatch in tasks.items() if not dispatch.is_io), 0)
         if first != self._first_cpu_task[0]:
             self._first_cpu_task = (first, now)
-        for ticket, dispatch in tasks.items():
-            if dispatch.is_io or ticket == first:
-                since = dispatch.assigned_at if dispatch.is_io else self._first_cpu_task[1]
-                if now - since > dispatch.allowed_s + slack_s:
-                    error = dispatch.error("timeout", dispatch.overrun_message())
-                    self.runner.kill(
-                        KillReason("runner_hung", "a task in it took longer than its limit", ticket, error)
-                    )
+        for ticket, dispatch in list(tasks.items()):
+            since = dispatch.assigned_at if dispatch.is_io else self._first_cpu_task[1]
+            if now - since <= dispatch.allowed_s + slack_s:
+                continue
+            if dispatch.is_io:  # The runner is killed when its other writes have ended.
+                dispatch.gently = False
+                self._events.on_message(self.runner, FromStuck(ticket))
+            elif ticket == first:
+                error = dispatch.error("timeout", dispatch.overrun_message())
+                self.runner.kill(
+                    KillReason("runner_hung", "a task in it took longer than its limit", ticket, error)
+                )
 
     # ---- RunnerEvents
 

@@ -6,6 +6,7 @@ saturated or blocked. Runners that have not been needed for `runner_idle_s` are 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from node import clocks
@@ -13,10 +14,37 @@ from node.worker.messages import PackageSetup
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.busy_shares import sample_busy_shares
 from node.worker.settings import WorkerSettings
+from node.worker.supervision.runner_slot import RunnerSlot
 from node.worker.supervision.supervisor import RunnerSupervisor, SupervisorEvents
 
 _BLOCKED_MAX: Final = 8  # I/O runners beyond the slots, in place of blocked ones
 _SATURATED: Final = 0.7  # the `loop_load` from which another I/O runner helps
+
+
+def wanted_runners(
+    runners: Sequence[RunnerSlot],
+    backlog: TaskBacklog,
+    settings: WorkerSettings,
+    slots: int,
+    *,
+    is_package: bool,
+) -> dict[bool, int]:
+    """Return how many runners the running and waiting tasks could use now, by `is_io`."""
+    io = [each for each in runners if each.is_io and not each.is_leaving]
+    busy = sum(each.cpu > 0 and not each.is_leaving for each in runners)
+    wanted = {True: sum(bool(each.tasks) for each in io), False: busy}
+    if io and all(each.is_ready for each in io):
+        usable = [each for each in io if not each.is_slow]
+        if not usable:
+            wanted[True] = min(len(io) + bool(backlog.io), slots + _BLOCKED_MAX)
+        elif len(usable) < slots and (backlog.io or all(each.loop_load > _SATURATED for each in usable)):
+            wanted[True] = len(io) + 1
+    if backlog.cpu:
+        sample_busy_shares(runners, settings, slots)
+        if is_package or not settings.has_fixed_slots:
+            backlog.promote_starved(runners, slots)
+        wanted[False] += backlog.admissible(runners, slots, settings.step_processes_max)
+    return wanted
 
 
 class RunnerGroup:
@@ -57,21 +85,8 @@ class RunnerGroup:
 
     def grow(self, slots: int, headroom: int) -> int:
         """Add up to `headroom` runners if tasks need them, and return their number. Call this periodically."""
-        supervisor, backlog = self.supervisor, self.backlog
-        io = [each for each in self.runners if each.is_io and not each.is_leaving]
-        busy = sum(each.cpu > 0 and not each.is_leaving for each in self.runners)
-        wanted = {True: sum(bool(each.tasks) for each in io), False: busy}
-        if io and all(each.is_ready for each in io):
-            usable = [each for each in io if not each.is_slow]
-            if not usable:
-                wanted[True] = min(len(io) + bool(backlog.io), slots + _BLOCKED_MAX)
-            elif len(usable) < slots and (backlog.io or all(each.loop_load > _SATURATED for each in usable)):
-                wanted[True] = len(io) + 1
-        if backlog.cpu:
-            sample_busy_shares(self.runners, self._settings, slots)
-            if self.least == 0 or not self._settings.has_fixed_slots:
-                backlog.promote_starved(self.runners, slots)
-            wanted[False] += backlog.admissible(self.runners, slots, self._settings.step_processes_max)
+        supervisor = self.supervisor
+        wanted = wanted_runners(self.runners, self.backlog, self._settings, slots, is_package=not self.least)
         added = 0
         for is_io, count in wanted.items():
             self._peaks[is_io] = max(self._peaks[is_io], count)

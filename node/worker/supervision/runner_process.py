@@ -73,7 +73,11 @@ class RunnerProcess(ChildProcess):
     ) -> RunnerProcess:
         """Start a new interpreter. Raises `OSError`."""
         if settings.package is not None:  # The order of a set must be the same in a replay.
-            environment = {**environment, "PYTHONHASHSEED": "0"}
+            environment = {
+                name: value
+                for name, value in environment.items()
+                if settings.load or name == "PYTHONPATH" or not name.startswith("PYTHON")
+            } | {"PYTHONHASHSEED": "0"}
         page_descriptor = create_page()
         try:
             page = SharedPage(page_descriptor)
