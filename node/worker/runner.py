@@ -55,6 +55,7 @@ from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayl
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
 from node.worker.data_protection.task_transform import TaskTransform
+from node.worker.hosts.leak_detector import SecretParts, TaskLeaks
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
 from node.worker.messages import (
     FromFailed,
@@ -165,7 +166,8 @@ class RunnerRuntime:
             package.attach(outbox, self._background, exit_with_children)
 
     def _new_event_loop(self) -> asyncio.AbstractEventLoop:
-        loop = SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop()
+        loop = None if self._package is None else self._package.loop
+        loop = loop or (SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop())
         loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
         self._reaper.defer_to_loop(loop)
         return loop
@@ -258,11 +260,17 @@ class RunnerRuntime:
                 self._writes[ticket] = attempt
             if message.with_egress_policy:
                 attempt.has_egress_policy = ticket in message.with_egress_policy
+            hidden: SecretParts = ()
             if ticket in message.connections and self._package is not None:
                 number, hidden = message.connections[ticket]
                 attempt.connection = self._package.connection(number)
                 if hidden:
                     access.hide_connection(hidden)
+                    self._package.leak_detector.add(
+                        attempt.kind.package[1] if attempt.kind.package else "", hidden
+                    )
+            if self._package is not None and self._package.has_connection_types and access is not NO_ACCESS:
+                access.leaks = TaskLeaks(self._package.leak_detector, hidden, attempt.may_use)
             self._unstarted[ticket] = attempt
             if message.is_io:
                 io.append(attempt)
@@ -629,7 +637,8 @@ def main() -> None:
         settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
         payloads = payload_client.SandboxPayloadClient(outbox)
         hand_out_sockets(settings.handoff_fd, setup.ports)
-        install_source_tags(setup.ports)
+        if package is None:  # The network connections of a package outlive its attempts.
+            install_source_tags(setup.ports)
     services = Services(
         settings=language,
         now=lambda: datetime.now(UTC),

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import site
-import sys
 import traceback
 from importlib import metadata
 from typing import Final
@@ -30,17 +28,8 @@ def path_for_other_user(folder: str) -> str:
     return f"/proc/self/fd/{os.open(folder, os.O_PATH | os.O_DIRECTORY)}"
 
 
-def load_package(name: str, folder: str, *, is_first: bool = False) -> dict[str, str]:
-    """Import the package in `folder`, and return the metadata of its wheel. Raises `StepFailed`.
-
-    With `is_first`, its libraries take precedence over the installed ones, though not over the standard library.
-    """
-    sys.dont_write_bytecode = True
-    if is_first:
-        standard = os.path.dirname(os.__file__)
-        first = [each for each in sys.path if each.startswith(standard) and "-packages" not in each]
-        sys.path[:] = [*first, folder, *(each for each in sys.path if each not in first)]
-    site.addsitedir(folder)
+def load_package(name: str, folder: str) -> dict[str, str]:
+    """Import the package in the site directory `folder`, and return its metadata. Raises `StepFailed`."""
     found = next(iter(metadata.distributions(name=name, path=[folder])), None)
     if found is None:
         raise StepFailed(f"the files of {name} are missing")

@@ -7,6 +7,7 @@ import gc
 import json
 import logging
 import os
+import site
 import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -35,7 +36,8 @@ def start(inbox: int, outbox: int, setup_json: str) -> NoReturn:
     try:
         provide_msgspec(setup.msgspec_init, setup.folder, "thaiyyal.host.server")
         folder = _confine(setup)
-        sys.path.append(folder)
+        sys.dont_write_bytecode = True
+        site.addsitedir(folder)
         # This may import the package's own msgspec, which must not run before the process is confined.
         from thaiyyal.host.server import HostServer
 

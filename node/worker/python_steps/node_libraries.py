@@ -25,6 +25,7 @@ from node.language.v2 import formats
 
 _SHARED: Final = frozenset({"__main__", "thaiyyal", *sys.stdlib_module_names})
 _PROVIDED: Final = ("msgspec", "tzdata")  # A package that lacks these gets the node's.
+_PATH_VARIABLES: Final = ("PYTHONPATH", "THAIYYAL_PACKAGES", "THAIYYAL_PYTHONPATH", "VIRTUAL_ENV")
 _import: Final = builtins.__import__
 
 
@@ -36,6 +37,9 @@ class NodeLibraries:
 
     def __init__(self, folder: str, *, are_shared: bool) -> None:
         import_module("tzdata")
+        sys.dont_write_bytecode = True
+        for variable in () if are_shared else _PATH_VARIABLES:
+            os.environ.pop(variable, None)
         root = os.path.dirname(os.path.dirname(os.__file__))
         standard = [
             each for each in sys.path if each.startswith(f"{root}/python") and "-packages" not in each

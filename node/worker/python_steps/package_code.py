@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import cached_property
-from importlib.machinery import PathFinder
 from typing import Any, Final, cast
 
 from node.language.errors import StepFailed
@@ -17,7 +16,9 @@ from node.language.packages.steps import step_type_of, step_types_of
 from node.language.steps.base import RunState, Services, Step, StepType
 from node.language.v2.steps.code import FUNCTION_PREFIX, function_type_name
 from node.language.values import Value
+from node.worker.hosts.leak_detector import SecretLeakDetector
 from node.worker.messages import FromConnection, PackageSetup, ToConnection
+from node.worker.python_steps.node_libraries import NodeLibraries
 from node.worker.python_steps.package_errors import hides_possible_write
 from node.worker.python_steps.package_meters import unreported_meters
 from node.worker.python_steps.user_steps import (
@@ -42,9 +43,6 @@ from thaiyyal.workflows import declarations
 from thaiyyal.workflows.function_run import FunctionRun, Log
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
 
-_SHARED_MODULES: Final = frozenset({"__main__", "msgspec", "node", "thaiyyal", *sys.stdlib_module_names})
-"""The modules that a package never replaces, because the runner and the package must agree on them."""
-
 
 class PackageCode:
     """The package of this runner. `attach` must be called before its steps run."""
@@ -53,12 +51,23 @@ class PackageCode:
         """Import the package from `folder`. Raises `StepTypesInvalid`."""
         for module in (step_types, declarations, connections, triggers):
             vars(module)["_registered"].clear()  # A module from `--load` may have the same names.
-        _prefer_libraries_in(folder)
+        libraries, loop = NodeLibraries(folder, are_shared=setup.needs_modules), asyncio.new_event_loop()
+        references = sys.getrefcount(loop)
+        asyncio.set_event_loop(loop)
         before = copy_context()
         try:
-            load_package(setup.pin.partition("==")[0], folder, is_first=True)
+            load_package(setup.pin.partition("==")[0], folder)
         except step_types.StepFailed as error:
             raise StepTypesInvalid(error.message) from None
+        libraries.preload()
+        asyncio.set_event_loop(None)
+        is_kept = sys.getrefcount(loop) > references or hasattr(loop, "_nest_patched")
+        self.loop = loop if is_kept and not loop.is_closed() else None
+        """The event loop that the modules have kept or patched during their import, on which the steps must run."""
+        if self.loop is None:
+            loop.close()
+        self.has_connection_types: Final = bool(connections.registered())
+        self.leak_detector: Final = SecretLeakDetector()
         self._pin = setup.pin
         self._module_context = ModuleContext(before)
         self._functions = {name: self._function_of(each) for name, each in step_types.registered().items()}
@@ -233,11 +242,3 @@ def _with_doubt(name: str, error: StepFailed) -> StepFailed:
     if _attempt().has_started_write and hides_possible_write(name, error.code, error.text):
         error.in_doubt = True
     return error
-
-
-def _prefer_libraries_in(folder: str) -> None:
-    """Forget the imported libraries that the package has its own version of. The runner's code keeps using its own."""
-    imported = {name.partition(".")[0] for name in sys.modules} - _SHARED_MODULES
-    replaced = {name for name in imported if PathFinder.find_spec(name, [folder]) is not None}
-    for name in [name for name in sys.modules if name.partition(".")[0] in replaced]:
-        del sys.modules[name]
