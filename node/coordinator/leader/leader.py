@@ -398,8 +398,10 @@ class Leader:
         self.timers.drop(fx.timers_cleared)
         if fx.timers:
             self.timers.set(fx.timers)
-        current = []
+        current, aside = [], self.dispatcher.aside
         for ready in fx.ready:
+            if aside and key_of(ready) in aside:
+                continue  # A late turn of its function is running already.
             if is_current(ready):
                 current.append(ready)
             elif ready.execution.status:

@@ -5,6 +5,7 @@ import random
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.revival import why_writes_would_repeat
@@ -23,7 +24,8 @@ INTERPRETER = """
         elif kind == "book":
             seen.append(await ctx.with_policy(undo=unbook).call(write, f"booking {parts[0]}"))
         elif kind == "read":
-            seen.append(await ctx.call(read, list(seen)) and "read")  # Its argument depends on the order of events.
+            # Its argument depends on the order and the times of events.
+            seen.append(await ctx.call(read, [list(seen), ctx.now().timestamp()]) and "read")
         elif kind == "undo":
             ctx.undo(write, parts[0])
         elif kind == "sleep":
@@ -82,7 +84,7 @@ def random_tree(rng, names, depth, bookings=0):
     return [kind, *(random_tree(rng, names, depth - 1, bookings) for _ in range(count))]
 
 
-def act(d, rng, may_fail):
+def act(d, rng, may_fail, *, is_early=False):
     """Take one random action."""
     ready, live, chance = d.ready(), list(d.state.executions.awake), rng.random()
     if chance < 0.05:
@@ -95,8 +97,8 @@ def act(d, rng, may_fail):
         d.cancel(rng.choice(live))
     elif chance < 0.6 and ready:
         d.dispatch(rng.choice(ready)[0])
-    elif d.dispatched:
-        key, fault = rng.choice(list(d.dispatched)), rng.random()
+    elif running := [key for key, task in d.dispatched.items() if task]:
+        key, fault = rng.choice(running), rng.random()
         plan = d._plans[d.dispatched[key].plan_hash]
         segment = plan.segments[key[1]]
         if fault < 0.1 and segment.effect != "write":
@@ -106,8 +108,33 @@ def act(d, rng, may_fail):
             d.apply(c.Lost(*key, "runner_died", "killed", False))
         elif fault < 0.15 and may_fail and segment.effect != "wait" and segment.scope == 1:
             d.report(key, "refused")
+        elif is_early and segment.scope == 1 and key[0] in d.state.executions.awake:
+            report_early(d, rng, may_fail, key)
         else:
             d.report(key)
+
+
+def report_early(d, rng, may_fail, key):
+    """Report a call with an early turn. Other things happen before each commit, and the turn may be lost or repeated."""
+    result, *turn = d.run_early(key)
+
+    def meanwhile():
+        d.now += 0.25
+        while d.state.executions.awake and rng.random() < 0.4:
+            act(d, rng, may_fail)
+
+    d.dispatched[key] = None  # It has run, and has not been reported.
+    meanwhile()
+    del d.dispatched[key]
+    if rng.random() < 0.1:  # A new leader gets the result again, and knows nothing of the turn.
+        d.apply(replace(result, event_at=None), *rng.choice([[], turn]))
+    elif rng.random() < 0.6:
+        d.apply(result, *turn)
+    else:
+        d.apply(result)
+        meanwhile()
+        for _ in range(rng.choice([0, 1, 2]) if turn else 0):
+            d.apply(*turn)
 
 
 def received_by(module, tree):
@@ -116,7 +143,7 @@ def received_by(module, tree):
         yield from received_by(module, each["child"]) if isinstance(each, dict) else [each]
 
 
-def check(seed, module):
+def check(seed, module, *, is_early=False):
     module.undone.clear()
     rng, d = random.Random(seed), CodeDriver()
     may_fail, retries = seed % 2 == 1, 0
@@ -124,7 +151,7 @@ def check(seed, module):
     d.start(d.definitions["main"], {"tree": tree})
     for _ in range(5000):
         if d.state.executions.awake:
-            act(d, rng, may_fail)
+            act(d, rng, may_fail, is_early=is_early)
             assert not d.state.deadletters.letters, [
                 each.error for each in d.state.deadletters.letters.values()
             ]
@@ -151,12 +178,13 @@ def check(seed, module):
         d.check_recordings()
 
 
+@pytest.mark.parametrize("is_early", [False, True], ids=["normal turns", "early turns"])
 @pytest.mark.parametrize("first", range(0, SEEDS, 100))
-def test_every_execution_ends_and_no_write_is_repeated(load, first):
+def test_every_execution_ends_and_no_write_is_repeated(load, first, is_early):
     module = load(INTERPRETER)
     for seed in range(first, min(first + 100, SEEDS)):
         try:
-            check(seed, module)
+            check(seed, module, is_early=is_early)
         except Exception as error:
             error.add_note(f"seed {seed}")
             raise

@@ -16,7 +16,11 @@ from unittest.mock import patch
 import msgspec
 
 from node.coordinator.compiler import language_compiler
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
+from node.coordinator.run.calls.events import expected_event
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.scopes import scope_at
 from node.language import codec
 from node.language.loading.loader import load
 from node.language.packages.descriptions import PackageDescription
@@ -92,7 +96,24 @@ class CodeDriver(SagaDriver):
     def report(self, key, error=None, *, retryable=False):
         if error is not None:
             return super().report(key, error, retryable=retryable)
-        task = self.dispatched.pop(key)
+        return self.apply(c.Completed(*key, self.run_task(self.dispatched.pop(key))))
+
+    def run_early(self, key):
+        """Run a dispatched call and, if it can have one, its early turn. Return the commands, without applying them."""
+        x, result = self.state.executions[key[0]], self.run_task(self.dispatched[key])
+        program = self.state.definitions[x.plan].program
+        scope = scope_at(x, program, key[1], key[2])
+        event = scope and expected_event(x, program, scope, result, self.now)
+        if not event:
+            return [c.Completed(*key, result)]
+        attempt = x.attempts[program.function_segment]
+        task = task_for(ReadyAttempt(x, x, attempt, attempt.number, program), None)
+        turn = self.run_task(msgspec.structs.replace(task, resume=x.calls.turn_input(event)))
+        early = c.EarlyTurn(x.id, attempt.segment, (), attempt.number, turn, "n", 0, event.call, event.at)
+        return [c.Completed(*key, result, event_at=event.at), *([] if turn.error else [early])]
+
+    def run_task(self, task):
+        """Run a task, and return its result."""
         plan = self._plans[task.plan_hash]
 
         async def call_package(step, inputs):
@@ -110,7 +131,7 @@ class CodeDriver(SagaDriver):
         try:
             run_segment(plan, task, Services(call_package=call_package)).send(None)
         except StopIteration as done:
-            return self.apply(c.Completed(*key, done.value))
+            return done.value
         raise AssertionError("no step of this driver awaits anything")
 
     def _call(self, name, data, task, exact):

@@ -2,7 +2,7 @@
 
 The result waits for the turn, so that one commit carries the result and the function's next calls. A turn has no side
 effects, and its calls start only after that commit. `EarlyTurn` drops the turn if anything else has reached the
-function in the meantime. See docs/internals/adr/0067-code-workflows.md.
+function first. See docs/internals/adr/0067-code-workflows.md.
 
 Workers run an early turn like any other task. Its attempt number is negative, so that no leader mistakes its outcome
 for that of the real attempt. The scheduler does not know it, because it takes the place of the call that has ended.
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.proposer import CommitReceipt, Proposer
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
-from node.coordinator.leader.scheduling.ready_attempts import is_current
+from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.replica import Replica
@@ -28,15 +28,15 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.calls.events import expected_event
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.call_history import CallEvent
-from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.errors import ThaiyyalError
 from node.feature_levels import LEVEL_0_24
 from node.worker.messages import TaskFrame
 
-WAIT_S: Final = 0.25
-"""The longest time for which a result waits for its turn. It is then committed alone, and the function replays."""
-PAUSE_S: Final = 30.0
-"""The time for which a definition has no early turns after one has taken too long. This limits the replays."""
+WAIT_S: Final = 0.1
+"""The longest time for which a result waits for its turn. It is then committed alone, and the turn is *late*."""
+LATE_S: Final = 5.0
+"""The time after which a late turn is given up, because its worker may be gone. A normal turn follows."""
 
 
 class PendingTurn(NamedTuple):
@@ -66,14 +66,14 @@ class EarlyTurns:
         self._loop = asyncio.get_running_loop()
         self._pending: dict[AttemptKey, PendingTurn] = {}  # oldest first
         self._unsent: defaultdict[Worker, list[TaskFrame]] = defaultdict(list)
-        self._paused_plans: set[bytes] = set()
+        self._late: dict[AttemptKey, PendingTurn] = {}
         self._will_expire = False
 
     def clear(self) -> None:
         """Forget all turns after a leadership change. Workers send the unacknowledged results again."""
         self._pending.clear()
         self._unsent.clear()
-        self._paused_plans.clear()
+        self._late.clear()
         self._will_expire = False
 
     def start(
@@ -82,7 +82,7 @@ class EarlyTurns:
         """Take over the report of a call, if its function can have an early turn. Call `send` afterwards."""
         x, program, state = call.execution, call.program, self._replica.state
         event = expected_event(x, program, call.scope, report.result, time)
-        if event is None or state.level < LEVEL_0_24 or not is_current(call) or x.plan in self._paused_plans:
+        if event is None or state.level < LEVEL_0_24 or not is_current(call):
             return False
         attempt = x.attempts[program.function_segment]
         ready = ReadyAttempt(x, x, attempt, attempt.number, program)
@@ -113,20 +113,35 @@ class EarlyTurns:
             waited_s = self._loop.time() - next(iter(self._pending.values())).sent_at
             self._leadership.later(max(WAIT_S - waited_s, 0.0), self._expire)
 
-    def end(self, key: AttemptKey) -> PendingTurn | None:
-        """Propose the result that waits for a turn, and return the turn. Return None if nothing waits for it."""
-        pending = self._pending.pop(key, None)
-        if pending is not None:
+    def get(self, key: AttemptKey) -> PendingTurn | None:
+        """Return the turn with this key, unless it has ended or was given up."""
+        return self._pending.get(key) or self._late.get(key)
+
+    def end(self, key: AttemptKey, turn: c.EarlyTurn | None = None, size: int = 0) -> None:
+        """Propose a turn after the result that it has received. Without `turn`, a normal one follows."""
+        receipt = None
+        if self._pending.pop(key, None) is not None:
             self._proposer.release(key)
-        return pending
+        elif (late := self._late.pop(key, None)) is not None:
+            receipt = CommitReceipt(partial(self._dispatch_if_due, late.ready))
+        if turn is not None:
+            self._proposer.submit(turn, size=size, receipt=receipt)
+        if receipt is not None:
+            receipt.settle()
+
+    def _dispatch_if_due(self, ready: ReadyAttempt) -> None:
+        """Dispatch the attempt of a late turn, unless that turn has been applied."""
+        self._loop.call_soon(self._dispatcher.put_back, ready)
 
     def _expire(self) -> None:
         self._will_expire, now = False, self._loop.time()
         for key, pending in list(self._pending.items()):
-            if now - pending.sent_at >= WAIT_S * 0.9:  # A timer can fire slightly early.
-                self.end(key)
-                plan = pending.ready.execution.plan
-                if plan not in self._paused_plans:
-                    self._paused_plans.add(plan)
-                    self._leadership.later(PAUSE_S, partial(self._paused_plans.discard, plan))
+            if now - pending.sent_at < WAIT_S * 0.9:  # A timer can fire slightly early.
+                break
+            self.end(key)
+            ready = pending.ready
+            if (ready.attempt.number, ready.attempt.stage) == (ready.number, Stage.LOOP):
+                self._late[key] = pending
+                self._dispatcher.aside.add(key_of(ready))  # The leader does not dispatch it meanwhile.
+                self._leadership.later(LATE_S, partial(self.end, key))
         self.send()

@@ -99,7 +99,8 @@ class ReportHandler:
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
             if outcome.attempt < 0:
-                self._propose_early_turn(key, outcome, worker, now, time)
+                turn = self._early_turn(key, outcome, worker, now, time)
+                self.early_turns.end(key, turn, len(outcome.result or b""))
                 continue
             in_flight = (
                 len(worker.running) - len(worker.holding) - worker.occupancy.extra
@@ -154,28 +155,26 @@ class ReportHandler:
         if len(self._scheduler):
             self._dispatcher.schedule()
 
-    def _propose_early_turn(
+    def _early_turn(
         self, key: AttemptKey, outcome: TaskOutcome, worker: Worker | None, now: float, time: float
-    ) -> None:
-        """Propose an early turn after the result that it has received. If it has failed, a normal turn follows."""
-        pending, encoded = self.early_turns.end(key), outcome.result
+    ) -> c.EarlyTurn | None:
+        """Return the command for an early turn, or None if it has failed. A normal turn then finds the error."""
+        pending, encoded = self.early_turns.get(key), outcome.result
         if pending is None or worker is None or not encoded or len(encoded) > self._settings.value_bytes_max:
-            return
+            return None
         try:
             result = _decode_result(encoded)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-            return
+            return None
         if result.error is not None or result.wait is not None or result.problems:
-            return
+            return None
         ready, event, sent_at = pending
         result, held_us = self._account_usage(
             result, ready, worker, now - sent_at, time, None, is_io=outcome.is_io
         )
-        turn = c.EarlyTurn(*key[:3], ready.number, result, worker.id, held_us, event.call, event.at)
-        self._submit(turn, size=len(encoded))
-        self._dispatcher.metrics.record_result(
-            ready.program, key[1], None, result.usage and result.usage.wall_us / 1e6
-        )
+        ran_s = None if result.usage is None else result.usage.wall_us / 1e6
+        self._dispatcher.metrics.record_result(ready.program, key[1], None, ran_s)
+        return c.EarlyTurn(*key[:3], ready.number, result, worker.id, held_us, event.call, event.at)
 
     def count_lost(self, worker: Worker | None, key: AttemptKey, entry: LaneEntry | None = None) -> int:
         """Account for a lost attempt that is still assigned to the worker, and return the microseconds it occupied.

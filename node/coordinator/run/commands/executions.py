@@ -106,9 +106,9 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
 
 
 class EarlyTurn(_AttemptCommand, frozen=True, tag=695, gc=False):
-    """Apply a turn that ran before the result of `call` was committed. That result is the preceding command.
+    """Apply a turn that ran before the result of `call` was committed.
 
-    It is ignored unless the function's next turn would have had the same input. A recording stores it as `Completed`.
+    It is ignored unless that result is the function's next event, and its turn is due. A recording stores it as `Completed`.
     """
 
     feature_level = LEVEL_0_24
@@ -121,9 +121,9 @@ class EarlyTurn(_AttemptCommand, frozen=True, tag=695, gc=False):
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
         history = None if x is None else x.calls
-        if history is None or history.session is None or len(history.events) != history.received + 1:
+        if history is None or history.session is None or len(history.events) <= history.received:
             return None
-        event = history.events[-1]
+        event = history.events[history.received]
         if (event.kind, event.call, event.at) != (EventKind.RESULT, self.call, self.event_at):
             return None
         report = Completed(
