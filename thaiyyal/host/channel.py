@@ -78,7 +78,7 @@ class PendingNodeRequests:
         if failed is None:
             response.set_result(value)
             return
-        message, code, retryable, _, field = failed
+        message, code, retryable, _, field, _ = failed
         response.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
 
 
