@@ -325,7 +325,8 @@ class WorkerPool:
         """Stop the runners that are no longer needed. Repeats while there are any that may be stopped."""
         self._maintenance, now, packages = None, clocks.awake(), self.packages
         extra = [group for group in self._groups() if group.has_extra_runners]
-        self._is_memory_low = bool(extra) and free_memory_share() < _FREE_MEMORY_MIN
+        is_large = any(count > self._slots for group in extra for count in group.supervisor.counts.values())
+        self._is_memory_low = is_large and free_memory_share() < _FREE_MEMORY_MIN
         for group in extra:
             group.shrink(now, is_urgent=self._is_memory_low)
         if packages is not None:

@@ -98,9 +98,7 @@ class PackageCode:
             try:
                 if shared is not None:
                     instance = self._background.wait(_check_out(shared, attempt))
-                return self._metered(
-                    function(step, inputs, state, services, instance and instance.task.result())
-                )
+                return function(step, inputs, state, services, instance and instance.task.result())
             except StepFailed as error:
                 raise _with_doubt(declared.name, failure := error) from error.__cause__
             finally:
@@ -210,8 +208,7 @@ class _FunctionOutput:
         self._run.report_log(stream, text, fields)
 
 
-def _attempt() -> RunningAttempt:
-    return cast(RunningAttempt, current_attempt.get())
+_attempt: Final = cast(Callable[[], RunningAttempt], current_attempt.get)
 
 
 async def _check_out(shared: SharedConnection, attempt: RunningAttempt) -> ConnectionInstance:
