@@ -24,6 +24,7 @@ if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
 
 import asyncio
+import dataclasses
 import os
 import pkgutil
 import queue
@@ -51,7 +52,7 @@ from node.language.v2 import formats
 from node.values.class_keys import DataErased
 from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
 from node.values.references import full_size
-from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayloads
+from node.values.runner_payloads import PayloadLost, RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
 from node.worker.data_protection.task_transform import TaskTransform
@@ -120,6 +121,7 @@ THREADS_MAX: Final = 64  # for `asyncio.to_thread`; the threads wait for I/O, so
 
 _T = TypeVar("_T")
 _encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(ToRunner).decode
 
 
 class RunnerRuntime:
@@ -186,11 +188,10 @@ class RunnerRuntime:
     # ---- reader thread
 
     def _read(self, inbox: socket.socket, splitter: FrameSplitter, bodies: list[bytes]) -> NoReturn:
-        decoder = msgspec.msgpack.Decoder(ToRunner)
         try:
             while True:
                 for body in bodies:
-                    self._receive(decoder.decode(body))
+                    self._receive(_decode(body))
                 received = inbox.recv(READ_BYTES)
                 if not received:
                     exit_with_children(0)
@@ -615,30 +616,6 @@ def main() -> None:
     except (OSError, StepTypesInvalid) as error:
         outbox.send(FromFailed(printable(str(error))))
         sys.exit(1)
-    gc.freeze()
-    if is_template:
-        outbox.send(FromReady([], is_template=True))
-        template_pid = os.getpid()
-        forked = serve_forks(inbox, outbox)
-        die_with_parent(template_pid)
-        inbox.close()
-        outbox_socket.close()
-        os.close(page_descriptor)
-        inbox, outbox_socket = socket.socket(fileno=forked.inbox), socket.socket(fileno=forked.outbox)
-        outbox, page_descriptor = RunnerOutbox(outbox_socket), forked.page
-    for each in (inbox, outbox_socket):
-        each.set_inheritable(False)
-    page = SharedPage(page_descriptor)
-    os.close(page_descriptor)
-    outbox.send(FromReady(sorted(step_types)))
-    payloads: PayloadExchange | None = RunnerPayloads(Path(payload_dir)) if payload_dir else None
-    if settings.is_sandboxed:  # The runner is unassigned until this point.
-        setup, further = receive_first(inbox, splitter, ToSandboxSetup)
-        settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
-        payloads = payload_client.SandboxPayloadClient(outbox)
-        hand_out_sockets(settings.handoff_fd, setup.ports)
-        if package is None:  # The network connections of a package outlive its attempts.
-            install_source_tags(setup.ports)
     services = Services(
         settings=language,
         now=lambda: datetime.now(UTC),
@@ -653,9 +630,34 @@ def main() -> None:
         digests_inputs=True,
         is_write_cancelled=_is_write_cancelled,
     )
-    segments = SegmentExecutor(
-        services, payloads, step_types_of if package is None else package.step_types_of
-    )
+    types_of = step_types_of if package is None else package.step_types_of
+    segments = SegmentExecutor(services, RunnerPayloads(Path(payload_dir)) if payload_dir else None, types_of)
+    gc.freeze()
+    if is_template:
+        outbox.send(FromReady([], is_template=True))
+        template_pid = os.getpid()
+        forked = serve_forks(
+            inbox, outbox, lambda body: segments.preload(msgspec.msgpack.decode(body, type=ToPlan))
+        )
+        die_with_parent(template_pid)
+        inbox.close()
+        outbox_socket.close()
+        os.close(page_descriptor)
+        inbox, outbox_socket = socket.socket(fileno=forked.inbox), socket.socket(fileno=forked.outbox)
+        outbox, page_descriptor = RunnerOutbox(outbox_socket), forked.page
+    for each in (inbox, outbox_socket):
+        each.set_inheritable(False)
+    page = SharedPage(page_descriptor)
+    os.close(page_descriptor)
+    outbox.send(FromReady(sorted(step_types)))
+    if settings.is_sandboxed:  # The runner is unassigned until this point.
+        setup, further = receive_first(inbox, splitter, ToSandboxSetup)
+        settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
+        services = dataclasses.replace(services, http_clients=setup.http_clients)
+        segments = SegmentExecutor(services, payload_client.SandboxPayloadClient(outbox), types_of)
+        hand_out_sockets(settings.handoff_fd, setup.ports)
+        if package is None:  # The network connections of a package outlive its attempts.
+            install_source_tags(setup.ports)
     runner = RunnerRuntime(settings, outbox, page, segments, reaper, package, transform_type)
     runner.serve(inbox, splitter, further)
 

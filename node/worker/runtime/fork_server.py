@@ -1,12 +1,14 @@
 """Turns a runner that has imported its code into a template, which forks the runners that do the work.
 
 A request is a four-byte number on the inbox. A 0 with five descriptors (inbox, outbox, standard output, standard error,
-shared page) requests a fork. Any other number is the process ID of a fork that has exited. The node's side is in
-node/worker/supervision/template.py.
+shared page) requests a fork, and a sixth has a plan to compile first. Any other number is the process ID of a fork that
+has exited. The node's side is in node/worker/supervision/template.py.
 """
 
 from __future__ import annotations
 
+import contextlib
+import encodings.idna  # noqa: F401 - otherwise each fork that opens a socket imports it
 import gc
 import os
 import random
@@ -14,11 +16,14 @@ import signal
 import socket
 import sys
 import warnings
-from collections.abc import Set
-from typing import NamedTuple
+from collections.abc import Callable, Set
+from typing import Final, NamedTuple
 
 from node.worker.messages import FromForked, FromReaped
 from node.worker.runtime.attempts import RunnerOutbox
+
+_POOL_BYTES: Final = 16_384  # Python allocates small objects of one size from pools of this size.
+_FILLER: Final[list[object]] = []
 
 
 class ForkedRunner(NamedTuple):
@@ -68,17 +73,23 @@ def _is_own_generator(found: object) -> bool:
     )
 
 
-def serve_forks(inbox: socket.socket, outbox: RunnerOutbox) -> ForkedRunner:
+def serve_forks(inbox: socket.socket, outbox: RunnerOutbox, preload: Callable[[bytes], None]) -> ForkedRunner:
     """Serve the node's requests until it is gone. Only forks return from this function."""
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
     while True:
-        request, descriptors, _, _ = socket.recv_fds(inbox, 4, 5)
+        request, descriptors, _, _ = socket.recv_fds(inbox, 4, 6)
         if not request:
             os._exit(0)
         if pid := int.from_bytes(request, sys.byteorder):
             outbox.send(FromReaped(pid, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
             continue
+        if len(descriptors) == 6:
+            # Each fork reports a plan that does not compile.
+            with open(descriptors.pop(), "rb") as plan, contextlib.suppress(Exception):
+                _FILLER.clear()
+                preload(plan.read())
+                _fill_free_blocks()
         try:
             if not (pid := os.fork()):
                 return _detach(descriptors)
@@ -87,6 +98,21 @@ def serve_forks(inbox: socket.socket, outbox: RunnerOutbox) -> ForkedRunner:
         for descriptor in descriptors:
             os.close(descriptor)
         outbox.send(FromForked(pid))
+
+
+def _fill_free_blocks() -> None:
+    """Occupy the gaps in Python's heap. Otherwise each new object of a fork would copy a page of the template."""
+    gc.collect()
+    for size in range(16, 513, 16):
+        for _ in range(64):
+            new = [
+                bytes(size - 33) if size > 32 else 1j * size if size > 16 else object()
+                for _ in range(_POOL_BYTES // size)
+            ]
+            _FILLER.append(new)
+            if len({id(each) // _POOL_BYTES for each in new}) <= 2:
+                break
+    gc.freeze()
 
 
 def _detach(descriptors: list[int]) -> ForkedRunner:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
@@ -35,10 +36,11 @@ from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
 from node.values.runner_payloads import PayloadExchange
 from node.values.signed_links import LinkClaims, LinkSigner
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, failed_by_redaction
-from node.worker.messages import SegmentKind, SegmentResult, Task
+from node.worker.messages import SegmentKind, SegmentResult, Task, ToPlan
 from node.worker.python_steps.user_steps import from_result, to_plain
 from node.worker.runtime.secret_hints import secret_hints
 
+_PRELOADED_MAX: Final = 8
 NAMES_MAX: Final = 20
 """The maximum number of a segment's steps that traces name. A segment can have thousands of pure steps."""
 
@@ -85,15 +87,23 @@ class SegmentExecutor:
         self._services = services
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
+        self._preloaded: deque[tuple[ToPlan, LoadedPlan]] = deque(maxlen=_PRELOADED_MAX)
 
     @property
     def services(self) -> Services:
         return self._services
 
+    def preload(self, plan: ToPlan) -> None:
+        """Compile a plan in a template, so that its forks share it. Raises `DefinitionInvalid`."""
+        self._preloaded.append((plan, self.load(plan.plan_hash, plan.definition, plan.packages)))
+
     def load(
         self, plan_hash: bytes, definition: bytes, packages: Iterable[PackageDescription] = ()
     ) -> LoadedPlan:
         """Compile a definition. Raises `DefinitionInvalid` if its hash is wrong or it does not compile here."""
+        for known, loaded in self._preloaded:
+            if known.plan_hash == plan_hash and known.packages == packages:
+                return loaded
         if hashlib.sha256(definition).digest() != plan_hash:
             raise DefinitionInvalid("the definition does not match the requested hash")
         registry, package_of = dict(self._step_types), dict[str, PackageDescription]()

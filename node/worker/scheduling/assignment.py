@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from node import clocks
 from node.caller import DEFAULT_TENANT
@@ -21,6 +21,8 @@ from node.worker.scheduling.pending_secrets import PendingSecrets
 from node.worker.scheduling.plan_cache import PoolPlanCache
 from node.worker.supervision.runner_process import RunnerProcess
 from node.worker.supervision.runner_slot import RunnerSlot
+
+_SHARED_PLAN_BYTES_MAX: Final = 256 * 1024  # Compiling a larger plan in the template would delay the forks.
 
 
 class TaskKeySource(Protocol):
@@ -113,6 +115,8 @@ class TaskAssigner:
                 if plan_frames:
                     has_new_plans = True
                     frames += plan_frames
+                    if runner.supervisor is not None and len(plan_frames) < _SHARED_PLAN_BYTES_MAX:
+                        runner.supervisor.plan_frame = bytes(plan_frames)
             link = None
             try:
                 if profile.kind.has_links and self._links is not None:

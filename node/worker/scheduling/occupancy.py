@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -30,6 +31,6 @@ def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: 
             (queued if id(dispatch.queue) in full else preparing).append(dispatch.key)
         elif dispatch.profile is not None and dispatch.frame.size is None:
             idle += dispatch.package is not None if dispatch.is_io else 1 - dispatch.profile.busy_share
-    count = round(idle)
+    count = math.ceil(idle)
     extra = count if queued or preparing else count + min(count, _GROWTH_MAX)
     return Occupancy(extra, queued, preparing) if count or queued or preparing else None

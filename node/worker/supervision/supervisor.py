@@ -69,6 +69,7 @@ class RunnerSupervisor:
         self.runners_started = 0
         self.runners_lost = 0
         self.is_closing = False
+        self.plan_frame = b""  # the plan that a runner was sent last, which the next ones probably need too
         self.on_start_failed: Callable[[str], None] = lambda reason: None
         import_path = [path or os.getcwd() for path in sys.path]
         self._settings = settings
@@ -162,7 +163,7 @@ class RunnerSupervisor:
             self._limit_start(process)
         elif template.is_ready:
             for _ in range(min(missing, _STARTS_MAX) - template.pending):
-                template.fork()
+                template.fork(self.plan_frame)
 
     def _on_forked(self, process: RunnerProcess | None) -> None:
         if process is None:

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.descriptors import open_process
+from node.descriptors import open_memory, open_process
 from node.worker.messages import FromForked, FromReaped, FromRunner, RunnerSettings
 from node.worker.shared_page import SharedPage, create_page
 from node.worker.supervision.child_process import ChildChannels, StartedChild
@@ -36,6 +36,7 @@ class RunnerTemplate:
         self.process: Final = process
         self.is_ready = self.is_ending = False
         self._settings = settings
+        self._plan_frame = b""
         self._events = events
         self._on_forked = on_forked
         self._forks: deque[tuple[ChildChannels, SharedPage]] = deque()
@@ -46,14 +47,18 @@ class RunnerTemplate:
         """The number of requested forks that have no response yet."""
         return len(self._forks)
 
-    def fork(self) -> None:
-        """Request a runner. Raises `OSError`."""
+    def fork(self, plan_frame: bytes) -> None:
+        """Request a runner. The template first compiles the plan in the frame, if it is new. Raises `OSError`."""
         with contextlib.ExitStack() as unless_sent:
             channels = ChildChannels()
             unless_sent.callback(channels.close)
             channels.theirs.append(create_page())
             page = SharedPage(channels.theirs[-1])
             unless_sent.callback(page.close)
+            if plan_frame != self._plan_frame:
+                channels.theirs.append(open_memory("thaiyyal-plan"))
+                os.pwrite(channels.theirs[-1], plan_frame[4:], 0)
+                self._plan_frame = plan_frame
             self.process.send_descriptors(bytes(4), channels.theirs)
             unless_sent.pop_all()
         channels.close_theirs()
