@@ -13,6 +13,8 @@ from tests.features.project.test_apply import write
 from tests.packages.wheel_folders import offline_index, wheels_of
 from tests.support.nodes.embedded_node import run_cli
 from tests.support.nodes.node_process import node
+from tests.support.rigs.access_broker_rig import put_rules
+from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.support.servers.postgres import POSTGRES, postgres
 from tests.waiting import eventually
 
@@ -137,7 +139,7 @@ def run_step(running, step, policy=(), **data):
 
 def test_a_workflow_function_calls_steps_that_use_connections(shop):
     with shop.client() as client:
-        assert client.run(workflow_id="sale", inputs={"item": "pen"}).final_output == SOLD
+        assert client.run(workflow_id="sale", inputs={"item": "pen"}, timeout_s=60).final_output == SOLD
 
 
 def test_a_local_run_uses_the_connections_of_the_project(shop):
@@ -153,7 +155,8 @@ def test_the_steps_of_a_graph_are_guarded_and_redacted(shop, origin):
     assert run_step(shop, f"{origin}.ask", connection="db", sql=leak) == [{"text": "[secret db.password]"}]
     assert run_step(shop, f"{origin}.ask", connection="db", sql="select * from nothing") == "not_found"
     assert run_step(shop, f"{origin}.ask", connection="closed-db", sql="select 1") == "address_refused"
-    assert run_step(shop, f"{origin}.get", connection="closed-billing") == "url_refused"
+    assert run_step(shop, f"{origin}.get", connection="closed-billing") == "http_failed"
+    assert run_step(shop, "http", client="closed-billing", url="/me") == "http_failed"
     assert run_step(shop, f"{origin}.get", connection="billing", url="../admin") == "url_refused"
     assert run_step(shop, f"{origin}.ask", connection="billing", sql="select 1") == "connection_missing"
 
@@ -164,20 +167,30 @@ def test_a_retry_does_not_repeat_the_writes(shop):
 
 def test_a_timeout_cancels_the_query(shop):
     sleep = "select pg_sleep(600)"
-    assert run_step(shop, "shop.ask", {"timeout": "2s"}, connection="db", sql=sleep) == "timeout"
+    assert run_step(shop, "shop.ask", {"timeout_s": 5}, connection="db", sql=sleep) == "timeout"
     active = f"select pid from pg_stat_activity where state = 'active' and query = '{sleep}'"
     eventually(lambda: run_step(shop, "shop.ask", connection="db", sql=active) == [])
 
 
+@needs_sandbox
+def test_egress_policies_apply_in_the_sandbox(shop):
+    with shop.client() as client:
+        places = [client.connections.get(name).allowed[0] for name in ("db", "billing")]
+    rule = 'permit (principal, action == Action::"connect", resource == Host::"{}");'
+    for place, (rows, status) in zip(places, (([], "step_refused"), ("address_refused", 200)), strict=True):
+        put_rules(shop, rule.format(place))
+        assert run_step(shop, "shop.ask", connection="db", sql="select 1 where false") == rows
+        assert run_step(shop, "shop.aget", connection="billing") == status
+
+
 def test_use_policies_apply(shop):
-    write({"access.cedar": '@id("no") forbid (principal, action == Action::"use", resource);'})
-    assert run_cli("apply", node=shop).returncode == 0
+    put_rules(shop, 'forbid (principal, action == Action::"use", resource);')
     for origin in ("shop", "loaded"):
         assert run_step(shop, f"{origin}.add", connection="db", item="forbidden") == "step_refused"
         assert run_step(shop, f"{origin}.aget", connection="billing") == "step_refused"
 
 
-def test_a_stopping_node_closes_the_connections_of_its_runners(tmp_path, monkeypatch):
+def test_a_runner_closes_its_connections_when_it_is_retired_or_its_node_stops(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     diary = tmp_path / "diary.txt"
     settings = f'name = "diary"\n[connections.diary]\ntype = "diary"\nfile = "{diary}"\n'
@@ -187,5 +200,7 @@ def test_a_stopping_node_closes_the_connections_of_its_runners(tmp_path, monkeyp
         for step in ("diary.now", "diary.later"):
             assert run_step(running, step, connection="diary") is None
         assert not diary.exists()
+        assert run_step(running, "diary.now", {"resources": {"cpu": 0.5}}, connection="diary") is None
+        assert diary.read_text() == "closed ", "This step had a runner of its own."
         assert running.stop() == 0
-    assert diary.read_text().split() == ["closed"] * 2
+    assert diary.read_text().split() == ["closed"] * 3
