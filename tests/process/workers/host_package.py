@@ -1,6 +1,7 @@
 """The source of the package that `test_package_hosts.py` runs. No test imports it."""
 
 import asyncio
+import contextlib
 import importlib.util
 import json
 import logging
@@ -53,8 +54,29 @@ def blab(*, fails: bool, connection: Echo, ctx):
 
 @step_type("t.about")
 async def about():
-    found = [name for name in ("msgspec", "node", "tests", "thaiyyal") if importlib.util.find_spec(name)]
+    found = [
+        name
+        for name in ("aiohttp", "msgspec", "node", "tests", "thaiyyal", "uvloop")
+        if importlib.util.find_spec(name)
+    ]
     return {"pid": os.getpid(), "uid": os.getuid(), "found": found, "may_write": os.access(__file__, os.W_OK)}
+
+
+@step_type("t.repeat")
+async def repeat(*, text: str, ctx):
+    ctx.log(text, text=text)
+    ctx.heartbeat(text)
+    return text
+
+
+streams = []
+
+
+@step_type("t.reuse")
+async def reuse(*, port: int):
+    streams[:] = streams or await asyncio.open_connection("127.0.0.1", port)
+    streams[1].write(b"a\n")
+    return (await streams[0].readline()).decode()
 
 
 @step_type("t.make")
@@ -74,6 +96,9 @@ async def wait(*, how: str, path: str = "", ctx):
         os._exit(3)
     if how == "blocks":
         time.sleep(60)
+    while how == "ignores":
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(60)
     try:
         await asyncio.sleep(60)
     finally:

@@ -1,4 +1,4 @@
-"""Tests a real pool whose runners delegate package steps to real host processes."""
+"""Tests the steps of a package in a real pool, and its triggers in real host processes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ from tests.support.samples.wheels import make_wheel
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import TriggerContext
-from thaiyyal.host.steps import plain_steps_max
 
 PIN = "t==1.0.0"
 PASSWORD = "sesame-4711"
@@ -45,9 +44,9 @@ def unpacked(folder, source, **options):
 class Rig(PoolUnderTest):
     """A pool that also mocks its node, with one package and one connection to an echo server."""
 
-    def __init__(self, folder, *, source=None, **settings):
+    def __init__(self, folder, *, source=None, files=None, **settings):
         self.source = source or Path(__file__).with_name("host_package.py").read_text()
-        self.unpacked = unpacked(folder, self.source)
+        self.unpacked = unpacked(folder, self.source, files=files)
         self.rules, self.told, self.heard, self.accepted, self.closed = "", [], [], 0, 0
         access_broker = AccessBroker(self)
         self.hosts = HostManager(WorkerSettings(**settings), access_broker, self)
@@ -137,10 +136,10 @@ async def rig(tmp_path):
         yield made
 
 
-async def test_a_host_serves_one_tenant_and_can_import_only_the_public_sdk(rig):
+async def test_a_runner_serves_one_tenant_and_can_import_only_the_public_sdk(rig):
     first, again, other = [await rig.value("t.about", tenant=each) for each in ("shop", "shop", "bank")]
     assert first["pid"] == again["pid"] != other["pid"]
-    assert first["found"] == ["thaiyyal"]
+    assert first["found"] == ["msgspec", "thaiyyal"]
     assert (await rig.value("t.make", data={"what": "file"})).data == bytes(100_000)
     assert await rig.value("t.make", data={"what": "whole"}) == 2**70 + 1
     for what, code in (("object", "result_not_encodable"), ("huge", "output_too_large")):
@@ -191,7 +190,7 @@ async def test_redacting_a_short_password_neither_alters_other_data_nor_allows_g
     long = "x7-" * 6
     for password in (PASSWORD, long, "the-third"):
         rig.change(password=password)
-        await rig.hosts.test(PIN, rig.echo)
+        await rig.value("t.say", data={"text": "a", **ECHO})
     assert await rig.value("t.say", data={"text": f"{PASSWORD} {long}", **ECHO}) == f"{PASSWORD} {HIDDEN}"
     assert HIDDEN in (await rig.run("t.make", data={"what": PASSWORD})).error.message
     rig.rules = 'permit (principal in Workflow::"other", action == Action::"use", resource);'
@@ -199,50 +198,55 @@ async def test_redacting_a_short_password_neither_alters_other_data_nor_allows_g
         assert guess in (await rig.run("t.make", data={"what": guess})).error.message
 
 
+async def test_a_leaked_secret_is_redacted_from_logs_and_heartbeats(rig):
+    long = "x7-" * 6
+    for password in (PASSWORD, long):
+        rig.change(password=password)
+        await rig.value("t.say", data={"text": "a", **ECHO})
+    assert await rig.value("t.repeat", data={"text": f"{PASSWORD} {long}"}) == f"{PASSWORD} {HIDDEN}"
+    assert [(line.text, line.fields) for line in rig.logs] == [
+        (f"{HIDDEN} {HIDDEN}", {"text": f"{HIDDEN} {HIDDEN}"})
+    ]
+    assert codec.decode(rig.heartbeats[-1].details) == f"{PASSWORD} {HIDDEN}"
+
+
 async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
-    host = await rig.value("t.about")
+    runner = await rig.value("t.about")
     for step in ("t.wait", "t.linger"):
         cancelled = await rig.waiting("tidies", tmp_path / step, step)
         rig.pool.cancel(*cancelled)
         assert (await rig.result(cancelled)).error.code == "cancelled"
         assert (tmp_path / step).exists()
-    orphan = await rig.waiting("tidies", tmp_path / "orphan")
-    os.kill(rig.pool.stats().runner_pids[0], 9)
-    assert (await rig.outcome(orphan)).lost.started
-    assert (tmp_path / "orphan").exists()
-    assert await rig.value("t.about") == host
+    assert await rig.value("t.about") == runner
 
 
-async def test_a_cancellation_lets_running_calls_finish_and_starts_none_that_waits_for_a_thread(rig):
-    running = [await rig.waiting("", step="t.finish") for _ in range(plain_steps_max)]
-    queued = rig.submit("t.finish", data={"how": "", "path": ""})
-    await rig.value("t.about")  # The host takes its calls in order, so it has the queued one by now.
-    rig.pool.give_back([queued, *running], cancelled=True)
-    assert not (await rig.outcome(queued)).lost.started
-    assert [(await rig.result(key)).error for key in running] == [None] * plain_steps_max
+async def test_a_cancellation_lets_running_calls_finish_and_starts_none_that_waits(tmp_path):
+    async with running(tmp_path, step_processes_max=1) as rig:
+        started = await rig.waiting("", step="t.finish")
+        queued = rig.submit("t.finish", data={"how": "", "path": ""})
+        rig.pool.give_back([queued, started], cancelled=True)
+        assert not (await rig.outcome(queued)).lost.started
+        assert (await rig.result(started)).error is None
 
 
-async def test_a_host_that_dies_or_hangs_loses_its_calls_and_no_runner(tmp_path):
-    async with running(tmp_path, host_stop_grace_s=0.1) as rig:
-        lost = (await rig.outcome(await rig.waiting("dies"))).lost
-        assert (lost.started, lost.at_fault, lost.reason) == (True, True, transcribed(PIN, 3))
-        beside, hanging = await rig.waiting("sleeps"), await rig.waiting("blocks", deadline_s=1.0)
-        assert (await rig.result(hanging)).error.code == "timeout"
-        lost = (await rig.outcome(beside)).lost
-        assert (lost.started, lost.at_fault, rig.pool.stats().runners_lost) == (True, False, 0)
+async def test_a_step_that_dies_is_at_fault_and_one_that_hangs_times_out_alone(rig):
+    lost = (await rig.outcome(await rig.waiting("dies"))).lost
+    assert (lost.started, lost.at_fault, lost.reason) == (True, True, transcribed(3))
+    beside, hanging = await rig.waiting("sleeps"), await rig.waiting("blocks", deadline_s=1.0)
+    assert (await rig.result(hanging)).error.code == "timeout"
+    rig.pool.cancel(*beside)
+    assert (await rig.result(beside)).error.code == "cancelled"
 
 
-async def test_without_a_leader_writes_are_stopped_in_their_host_and_none_begins(tmp_path):
+async def test_without_a_leader_writes_are_stopped_and_none_begins(tmp_path):
     async with running(tmp_path, host_stop_grace_s=600.0) as rig:
-        key = await rig.waiting("blocks")
-        host = rig.hosts.pids()[-1]
+        key = await rig.waiting("ignores")
         rig.pool.lose_writes("no_leader", "gone")
         assert (await rig.outcome(key)).lost.started
-        assert not is_alive(host)
+        assert not is_alive(rig.logs[-1].runner_pid)
         await rig.value("t.say", data={"text": "a", **ECHO})
-        key = rig.submit("t.say", data={"text": "a", **ECHO})
-        rig.may_write_until = 0.0  # The runner already has the task.
-        lost = (await rig.outcome(key)).lost
+        rig.may_write_until = 0.0
+        lost = (await rig.outcome(rig.submit("t.say", data={"text": "a", **ECHO}))).lost
         assert (lost.code, lost.started, rig.heard) == ("no_leader", False, ["a"])
 
 
@@ -257,10 +261,10 @@ async def test_steps_wait_for_a_free_host_and_an_idle_host_exits(tmp_path):
         )
         rig.pool.cancel(*given_up)
         assert (await rig.result(given_up)).error.code == "cancelled"
-        assert len(rig.hosts.pids()) == 1
+        assert len(rig.pool.packages.serving) + len(rig.pool.packages.leaving) == 1
         rig.pool.cancel(*busy)
         assert (await rig.result(waiting)).error is None
-        await until(lambda: not rig.hosts.pids(), timeout_s=20)
+        await until(lambda: not rig.pool.stats().hosts, timeout_s=20)
 
 
 @pytest.mark.parametrize(("waiting", "expected"), [(0, [2]), (2, [2]), (3, [2, 1]), (9, [2, 1, 0])])
@@ -317,10 +321,10 @@ async def test_triggers_fill_the_hosts_that_they_have_and_leave_one_for_steps(tm
 
 async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
     await rig.described(PIN)
-    rig.unpacked = unpacked(tmp_path / "broken", "\nimport msgspec")
+    rig.unpacked = unpacked(tmp_path / "broken", "\nimport uvloop")
     error = (await rig.run("t.about")).error
     assert error.code == "host_not_started"
-    assert error.message == transcribed("No module named 'msgspec'", "t/__init__.py:2")
+    assert error.message == transcribed("No module named 'uvloop'", "t/__init__.py:2")
     with pytest.raises(HostFailed, check=transcribed()):
         await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
 
@@ -380,7 +384,7 @@ async def test_a_sandboxed_host_reuses_permitted_connections_and_reaches_nothing
     place = f'Host::"{host}:{rig.port}"'
     rig.rules = f'permit (principal in Workflow::"refund", action == Action::"connect", resource == {place});'
     assert [await rig.value("t.say", data={"text": each, **ECHO}) for each in "ab"] == ["a", "b"]
-    assert (rig.accepted, rig.pool.stats().walled) == (1, 0)
+    assert (rig.accepted, rig.pool.stats().walled) == (1, 1)
     assert not (await rig.value("t.about"))["may_write"]
     rig.rules = rig.rules.replace("refund", "other")
     await until(lambda: rig.closed == 1, timeout_s=20)
@@ -391,6 +395,57 @@ async def test_a_sandboxed_host_reuses_permitted_connections_and_reaches_nothing
         await rig.hosts.test(PIN, rig.echo)
     assert str(refused.value).replace(f"{host}:{rig.port}", "<host>") == transcribed()
     assert rig.accepted == 1
+
+
+@asynccontextmanager
+async def sandboxed(folder, **settings):
+    async with running(folder, **settings) as rig:
+        await rig.pool.sandboxes.probe()
+        rig.rules = (
+            f'permit (principal, action == Action::"connect", resource == Host::"127.0.0.1:{rig.port}");'
+        )
+        yield rig
+
+
+@needs_sandbox
+async def test_a_network_connection_of_a_sandboxed_step_outlives_its_attempt(tmp_path):
+    async with sandboxed(tmp_path) as rig:
+        assert [await rig.value("t.reuse", data={"port": rig.port}) for _ in range(2)] == ["a\n"] * 2
+        assert rig.accepted == 1
+
+
+@needs_sandbox
+async def test_a_removed_package_loses_its_sandbox_and_a_broken_one_fails_its_step(tmp_path):
+    async with sandboxed(tmp_path) as rig:
+        key = await rig.waiting("sleeps")
+        await rig.hosts.forget(PIN)
+        assert (await rig.outcome(key)).lost.code == "runner_replaced"
+        rig.unpacked = unpacked(tmp_path / "broken", "import uvloop")
+        error = (await rig.run("t.about")).error
+        assert (error.code, "uvloop" in error.message) == ("host_not_started", True)
+
+
+@needs_sandbox
+@pytest.mark.slow
+async def test_sandboxed_steps_that_wait_or_block_get_more_runners_than_slots(tmp_path):
+    async with sandboxed(tmp_path, loop_stall_s_max=600.0) as rig:
+        for _ in range(3):
+            await rig.waiting("", step="t.finish")
+        blocked = await rig.waiting("blocks")
+        await until(lambda: any(each.is_io and each.is_slow for each in rig.pool.sandboxes.runners()))
+        assert await rig.value("t.about")
+        assert blocked not in rig.outcomes
+
+
+@needs_sandbox
+@pytest.mark.slow
+async def test_an_overdue_sandboxed_step_does_not_put_other_writes_in_doubt(tmp_path):
+    async with sandboxed(tmp_path, loop_stall_s_max=0.5, host_stop_grace_s=600.0) as rig:
+        beside, overdue = await rig.waiting("sleeps"), await rig.waiting("ignores", deadline_s=0.1)
+        await until(lambda: any(each.is_worn for each in rig.pool.sandboxes.runners()))
+        rig.pool.cancel(*beside)
+        assert (await rig.result(beside)).error.code == "cancelled"
+        assert (await rig.result(overdue)).error.code == "timeout"
 
 
 @needs_sandbox

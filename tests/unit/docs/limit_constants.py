@@ -30,7 +30,7 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "blocked_s_max": "Time for which a function blocks between two events; it then fails in the same way",
         },
         "thaiyyal.workflows.turns": {
-            "sessions_max": "Suspended functions in one host process; the longest idle one is discarded",
+            "sessions_max": "Suspended functions in one step process; the longest idle one is discarded",
             "session_idle_s": "Idle time after which a suspended function is discarded; it is replayed when needed",
         },
         "thaiyyal.workflows.tasks.activity": {

@@ -16,23 +16,19 @@ import msgspec
 import pytest
 
 from node.coordinator.run.retries.write_errors import is_undeclared_failure, may_have_taken_effect
-from node.language import errors
 from node.language.messages import StepError, Task
-from node.language.steps.base import HttpFailed, HttpRequest, Services, Settings, Step
+from node.language.steps.base import HttpFailed, HttpRequest, Services, Settings
 from node.values.runner_payloads import PayloadLost
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
-from node.worker.hosts.runner_calls import PackageCalls
 from node.worker.http_steps.client import AiohttpClient
-from node.worker.messages import FromBrokerRequest, RunnerSettings, ToCalls, ToResponse
+from node.worker.messages import FromBrokerRequest, RunnerSettings, ToResponse
+from node.worker.python_steps.package_errors import hides_possible_write
 from node.worker.python_steps.user_steps import adapt, current_attempt
 from node.worker.runner import _sanitize_error, failed_result
 from node.worker.runtime.attempts import RunningAttempt
 from node.worker.runtime.broker_client import BrokerClient
 from node.worker.runtime.segment_executor import SegmentExecutor
 from thaiyyal import ConnectionFailed, StepContext, StepFailed
-from thaiyyal.contract.serialization import pack, unpack
-from thaiyyal.host import wire
-from thaiyyal.host.channel import pack_failure
 from thaiyyal.step_types import describe
 
 LOCAL = Settings(allow_http=True, allow_localhost=True)
@@ -65,7 +61,16 @@ def start(
     digest = hashlib.sha256(definition).digest()
     task = Task("e", 0, (), 1, digest, {}, None, None, None, None, "key", None, None)
     settings = RunnerSettings(0, (), (), {}, 0, 0, 0, 0, 0, 0.05, 1000, 1000)
-    attempt = RunningAttempt(1, 30, task, segments.load(digest, definition), node, settings, access)
+    attempt = RunningAttempt(
+        1,
+        30,
+        task,
+        segments.load(digest, definition),
+        node,
+        settings,
+        memoryview(bytearray(4096)).cast("q"),
+        access,
+    )
     current_attempt.set(attempt)
     return attempt
 
@@ -239,9 +244,6 @@ async def test_a_failure_in_an_exception_handler_is_in_doubt_unless_it_declares_
     assert result.error is not None
     assert result.error.in_doubt is in_doubt
     assert is_undeclared_failure(result.error, "pay") == (in_doubt is None)
-    with pytest.raises(StepFailed) as raised:  # Deployed code reports it through a step process.
-        function()
-    assert msgspec.convert(unpack(pack_failure(raised.value)), wire.Failure).in_doubt is in_doubt
 
 
 async def test_an_unhandled_error_of_the_context_is_not_a_refusal() -> None:
@@ -281,39 +283,21 @@ async def test_a_storage_failure_is_in_doubt_only_after_the_step_has_run(
 
 
 @pytest.mark.parametrize(
-    ("step_type", "error", "asks", "in_doubt"),
+    ("step_type", "code", "in_doubt"),
     [
-        ("acme.pay", ConnectionResetError(), False, True),
-        ("acme.pay", StepFailed("declined", code="sql_failed"), True, False),
-        ("acme.pay", StepFailed("down", code="store_unavailable"), False, False),
-        ("acme.pay", StepFailed("down", code="store_unavailable"), True, True),
-        ("postgres.execute", StepFailed("failed", code="sql_failed"), False, False),
-        ("postgres.command", StepFailed("failed", code="sql_failed"), False, True),
-        ("mysql.command", StepFailed("failed", code="sql_failed"), False, True),
-        ("mysql.command", StepFailed("failed", code="connection_failed"), False, False),
-        ("mail.mark", StepFailed("failed", code="refused"), False, True),
-        ("slack.post", StepFailed("failed", code="rate_limited", retry_after_s=7), False, False),
+        ("acme.pay", "sql_failed", False),
+        ("postgres.execute", "sql_failed", False),
+        ("postgres.command", "sql_failed", True),
+        ("mysql.command", "sql_failed", True),
+        ("mysql.command", "connection_failed", False),
+        ("mail.mark", "refused", True),
+        ("slack.post", "rate_limited", False),
     ],
 )
-async def test_the_error_of_a_package_is_classified_in_the_runner(
-    step_type: str, error: Exception, asks: bool, in_doubt: bool
+def test_some_refusals_of_bundled_packages_may_follow_a_write(
+    step_type: str, code: str, in_doubt: bool
 ) -> None:
-    node: Any = RefusingNode()
-    attempt = start(with_step(lambda: 1), {"type": "mine"}, node, TaskAccess(None, None))
-    attempt.loaded.hosted["pay"] = step_type, "first"
-    calls = PackageCalls(node)
-    call = asyncio.create_task(calls(Step("pay", step_type, None), []))
-    await node.sent.get()
-    if asks:
-        calls.receive(ToCalls([(1, wire.SAY, pack(["ask", 1, "secret", "RECEIPTS"]))]))
-        await node.sent.get()
-    calls.receive(ToCalls([(1, wire.FAILED, pack_failure(error))]))
-    with pytest.raises(errors.StepFailed) as caught:
-        await call
-    failed = caught.value
-    assert failed.retry_after_s == getattr(error, "retry_after_s", 0)
-    reported = StepError(failed.code, failed.text, "pay", type=failed.type, in_doubt=failed.in_doubt)
-    assert may_have_taken_effect(reported, "pay") == in_doubt
+    assert hides_possible_write(step_type, code, "failed") == in_doubt
 
 
 def test_an_error_of_an_earlier_step_counts_only_if_the_whole_task_has_run() -> None:
