@@ -225,8 +225,7 @@ def long_lease() -> None:
 
 def impatient_stop() -> None:
     """Kill the runner of a stuck async step at once, without waiting for its other writes."""
-    from node.worker.supervision.task_stopper import TaskStopper
-
+    from node.worker.scheduling.task_stopper import TaskStopper
     from node.worker.supervision.runner_slot import KillReason
 
     def on_stuck(self: Any, runner: Any, ticket: int) -> None:
