@@ -1,7 +1,7 @@
 """Imports Python steps and workflows in a process of their own, and writes their description as JSON.
 
-Usage: `python -I -S describe_steps.py THAIYYAL_INIT MSGSPEC_INIT FOLDER LIBRARIES ADVICE OUTPUT MODULE...`. As in a
-package host, the code can import only the standard library, `thaiyyal`, msgspec, and the modules in FOLDER and
+Usage: `python -I -S describe_steps.py THAIYYAL_INIT MSGSPEC_INIT FOLDER LIBRARIES ADVICE OUTPUT MODULE...`. As on a
+node, the code can import only the standard library, `thaiyyal`, msgspec, and the modules in FOLDER and
 LIBRARIES, which may be empty. ADVICE says how to declare a library that is missing.
 """
 
@@ -27,14 +27,16 @@ def main(
     output: str,
     *modules: str,
 ) -> None:
-    spec = importlib.util.spec_from_file_location("thaiyyal", thaiyyal_init)
-    assert spec is not None
-    assert spec.loader is not None
-    sys.modules["thaiyyal"] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(sys.modules["thaiyyal"])
-    from thaiyyal.host.libraries import provide_msgspec
-
-    provide_msgspec(msgspec_init, libraries, "thaiyyal.contract.invocation")
+    for name, file in (("msgspec", msgspec_init), ("thaiyyal", thaiyyal_init)):
+        spec = importlib.util.spec_from_file_location(name, file)
+        assert spec is not None
+        assert spec.loader is not None
+        sys.modules[name] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[name])
+    importlib.import_module("thaiyyal.contract.invocation")  # It keeps this msgspec if the code has its own.
+    if libraries and os.path.isdir(f"{libraries}/msgspec"):
+        for name in [name for name in sys.modules if name.partition(".")[0] == "msgspec"]:
+            del sys.modules[name]
     for each in filter(None, (folder, libraries)):
         site.addsitedir(each)
     with open(output, "w", encoding="utf-8") as file:

@@ -152,6 +152,7 @@ class PackageSetup(Struct, frozen=True):
     pin: str
     folder: str
     needs_modules: bool  # The plans also have steps from `--load`.
+    is_host: bool = False  # The runner serves the operations of thaiyyal/host/server.py instead of tasks.
 
 
 class RunnerSettings(Struct, frozen=True):
@@ -275,7 +276,7 @@ class ToCancelling(Struct, frozen=True, array_like=True, tag=9):
 
 
 class ToConnection(Struct, frozen=True, array_like=True, tag=10):
-    """Carries a frame about a connection, as in thaiyyal/host/wire.py."""
+    """Carries a frame about a connection or a host's operation, as in thaiyyal/host/wire.py."""
 
     kind: int
     number: int
@@ -428,7 +429,7 @@ class FromChunk(Struct, frozen=True, array_like=True, tag=31):
 
 
 class FromConnection(Struct, frozen=True, array_like=True, tag=41):
-    """Carries a frame about a connection, in the format of `ToConnection`."""
+    """Carries a frame in the format of `ToConnection`."""
 
     kind: int
     number: int

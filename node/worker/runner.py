@@ -177,6 +177,8 @@ class RunnerRuntime:
     def serve(self, inbox: socket.socket, splitter: FrameSplitter, first: list[bytes]) -> NoReturn:
         """Start the reader and run tasks until the process is ended."""
         self._streams = capture_output(self._outbox, self._settings.log_line_bytes_max)
+        if self._package is not None and self._package.host is not None:
+            self._become_io_runner()
         threading.Thread(target=self._read, args=(inbox, splitter, first), name="reader", daemon=True).start()
         io = self._run_cpu_tasks()
         threading.current_thread().name = IO_THREAD
@@ -585,9 +587,7 @@ def main() -> None:
     outbox, payload_dir, package = RunnerOutbox(outbox_socket), settings.payload_dir, None
     folder = indirect_folder = "" if settings.package is None else settings.package.folder
     try:
-        if (
-            settings.user is not None
-        ):  # These paths lead through the node's directory, which the user cannot enter.
+        if settings.user is not None:  # That user cannot enter the node's directory.
             payload_dir = payload_dir and path_for_other_user(payload_dir)
             indirect_folder = folder and path_for_other_user(folder)
         confine(

@@ -1,61 +1,22 @@
-"""The outgoing channel from a package host to its node.
-
-Any thread may send. The frames of one event loop iteration are written with a single system call.
-"""
+"""Builds the bodies of frames for the node, and tracks the requests that wait for its response."""
 
 from __future__ import annotations
 
-import asyncio
 import itertools
-import os
-import socket
-import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Final
 
 from thaiyyal.contract.connections import ConnectionFailed
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.host.missing_files import missing_file_hint
-from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
+from thaiyyal.host.wire import Failure, body_bytes_max
 from thaiyyal.step_types import StepFailed
 
-_BUFFER_BYTES_MAX: Final = 256 * 1024
+SendFrame = Callable[[int, int, bytes], None]
+"""A function (kind, number, body) that sends a frame to the node."""
+
 _MESSAGE_CHARS_MAX: Final = 16_384
-
-
-class NodeChannel:
-    """Writes frames to the node. Create it on the event loop's thread."""
-
-    def __init__(self, outbox: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop: Final = loop
-        self._socket = outbox
-        self._lock = threading.RLock()
-        self._buffer = bytearray()  # used only by the loop's thread
-
-    def send(self, kind: int, number: int, body: bytes = b"") -> None:
-        """Buffer a frame until the end of this loop iteration. Call this only on the loop's thread."""
-        buffer = self._buffer
-        if not buffer:
-            self.loop.call_soon(self.flush)
-        buffer += HEAD.pack(len(body), kind, number)
-        buffer += body
-        if len(buffer) > _BUFFER_BYTES_MAX:
-            self.flush()
-
-    def send_now(self, kind: int, number: int, body: bytes) -> None:
-        """Write a frame immediately, ahead of any buffered ones. Any thread may call this."""
-        self._write(HEAD.pack(len(body), kind, number) + body)
-
-    def flush(self) -> None:
-        buffer, self._buffer = self._buffer, bytearray()
-        self._write(buffer)
-
-    def _write(self, frames: bytes | bytearray) -> None:
-        try:
-            with self._lock:
-                self._socket.sendall(frames)
-        except OSError:  # the node is gone
-            os._exit(1)
 
 
 class PendingNodeRequests:

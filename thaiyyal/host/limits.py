@@ -1,4 +1,4 @@
-"""The restrictions that a runner or package host applies to itself before it loads any user code."""
+"""The restrictions that a runner or helper process applies to itself before it loads any user code."""
 
 from __future__ import annotations
 

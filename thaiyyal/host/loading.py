@@ -1,4 +1,4 @@
-"""Confines a runner or package host for a package, and imports that package."""
+"""Imports a package into a runner."""
 
 from __future__ import annotations
 

@@ -6,14 +6,14 @@ import asyncio
 import contextlib
 import contextvars
 import socket
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded, registered
 from thaiyyal.contract.invocation import make_connection
 from thaiyyal.contract.serialization import pack
-from thaiyyal.host.channel import PendingNodeRequests, pack_failure
+from thaiyyal.host.channel import PendingNodeRequests, SendFrame, pack_failure
 from thaiyyal.host.wire import OPENED, REACH
 
 open_s_max: Final = 60.0
@@ -36,13 +36,7 @@ class SharedConnection:
     `hosts` holds the hosts that the connection has reached.
     """
 
-    def __init__(
-        self,
-        send_frame: Callable[[int, int, bytes], None],
-        number: int,
-        type_name: str,
-        fields: dict[str, Any],
-    ) -> None:
+    def __init__(self, send_frame: SendFrame, number: int, type_name: str, fields: dict[str, Any]) -> None:
         self.requests: Final = PendingNodeRequests()
         self.hosts: Final[set[str]] = set()
         self._send_frame = send_frame

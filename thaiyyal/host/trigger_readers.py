@@ -16,7 +16,7 @@ from thaiyyal.contract.rounded_numbers import rounded_numbers
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.contract.triggers import Event, Progress
 from thaiyyal.files import in_json
-from thaiyyal.host.channel import NodeChannel, pack_body
+from thaiyyal.host.channel import SendFrame, pack_body
 from thaiyyal.host.wire import SAY, message_values_max, unacknowledged_bytes_max, unacknowledged_values_max
 from thaiyyal.step_types import StepFailed
 
@@ -30,8 +30,8 @@ _CHUNK_BYTES: Final = 1024 * 1024
 class HostTriggerReader:
     """One run of a trigger. Its connection stays open after the last event, for the acknowledgements."""
 
-    def __init__(self, channel: NodeChannel, number: int, prefetch: int) -> None:
-        self._channel = channel
+    def __init__(self, send: SendFrame, number: int, prefetch: int) -> None:
+        self._send = send
         self._number = number
         self._prefetch = prefetch
         self._unacknowledged: deque[tuple[Callable[[], object] | None, int]] = deque()  # with their sizes
@@ -46,11 +46,11 @@ class HostTriggerReader:
                 size = max(len(body), values * _VALUE_BYTES)
                 self._unacknowledged.append((getattr(yielded, "ack", None), size))
                 self._bytes += size
-                self._channel.send(SAY, self._number, body)
+                self._send(SAY, self._number, body)
                 while len(self._unacknowledged) >= self._prefetch or self._bytes >= unacknowledged_bytes_max:
                     self._capacity_freed.clear()
                     await self._capacity_freed.wait()
-        self._channel.send(SAY, self._number, ENDED)
+        self._send(SAY, self._number, ENDED)
         await asyncio.Event().wait()
 
     async def acknowledge(self, count: int) -> None:

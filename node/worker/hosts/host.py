@@ -1,4 +1,4 @@
-"""The node's handle on one package host.
+"""The node's handle on one package host: a runner that serves operations instead of tasks.
 
     requested ──► package installed ──► slot granted, started ──► ready ──► leaving: no new leases ──► gone
 
@@ -11,6 +11,7 @@ import asyncio
 import itertools
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
@@ -18,21 +19,23 @@ import msgspec
 
 from node import clocks
 from node.authorization.step_evaluator import StepPermissions
+from node.framing import encode_frame
 from node.worker.broker.access_broker import AccessSession
 from node.worker.hosts.connection_table import ConnectionOwner, ConnectionTable
 from node.worker.hosts.interfaces import HostFailed
-from node.worker.hosts.output_filter import TEXT_CHARS_MAX
-from node.worker.hosts.process import HostProcess
-from node.worker.messages import LogLine
+from node.worker.messages import FromConnection, FromLog, FromRunner, LogLine, PackageSetup, ToConnection
 from node.worker.sandbox.builder import SandboxBuilder
-from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
+from node.worker.sandbox.profiles import SandboxProfile
+from node.worker.sandbox.sandboxed_runner import SandboxedRunner
 from node.worker.step_log import WITHHELD, log_to_logger
-from node.worker.supervision.child_process import exit_text
+from node.worker.supervision.child_process import LaunchSpec, exit_text
+from node.worker.supervision.dedicated_runner import DedicatedRunner
+from node.worker.supervision.runner_process import RunnerProcess
+from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
 from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire
 
 if TYPE_CHECKING:
-    from node.worker.connections.egress_proxy import EgressProxy
     from node.worker.hosts.operations import HostOperation
 
 log = logging.getLogger("thaiyyal.worker")
@@ -63,7 +66,7 @@ class PackageHost:
         self.leases: Final[dict[int, HostOperation]] = {}
         self.connections: Final = ConnectionTable(owner, self.send_frame, is_sandboxed=key.rights is not None)
         self.folder: Path | None = None
-        self.process: HostProcess | None = None
+        self.process: RunnerProcess | None = None
         self.error: HostFailed | None = None
         self.is_ready = self.is_leaving = self.is_ending = False
         self.has_secrets = key.group > 0  # or values that may need encryption
@@ -71,10 +74,7 @@ class PackageHost:
         self.ready_at = self.used_at = clocks.awake()
         self.eviction_requested_at = self.used_at
         self._tasks: set[asyncio.Task[None]] = set()
-        self._timer: asyncio.TimerHandle | None = None
-        self._egress_proxy: EgressProxy | None = None
         self._last_output = ""
-        self._close_request = -1
         self._pinged_at, self._has_responded = 0.0, True
 
     def run(self, work: Any) -> None:
@@ -88,16 +88,24 @@ class PackageHost:
     def start(self, get_sandbox: Callable[[], SandboxBuilder]) -> None:
         """Start the process. The package must be installed, and the host must have a slot."""
         assert self.folder is not None
-        settings, rights = self.owner.settings, self.key.rights
+        package = PackageSetup(self.key.pin, str(self.folder.absolute()), needs_modules=False, is_host=True)
+        settings = replace(self.owner.settings, http_clients={}, payload_dir="")
+        owner: dict[str, Any] = {"settings": settings, "events": self, "on_gone": self._on_exit}
         try:
-            sandboxed = None if rights is None else (get_sandbox(), rights)
-            self.process = HostProcess(
-                self.key.pin.partition("==")[0], self.folder, settings, self, sandboxed
-            )
+            if self.key.rights is None:
+                self._runner = DedicatedRunner(LaunchSpec(), package, **owner)
+            else:
+                profile = SandboxProfile(self.key.rights, "", package)
+                self._runner = SandboxedRunner(
+                    get_sandbox(), profile, access_broker=self.owner.access_broker, **owner
+                )
+                self._runner.more_sessions = self._access_sessions
         except OSError as error:
             self.fail_start(str(error))
             return
-        self._kill_after(settings.start_timeout_s, f"it did not load within {settings.start_timeout_s:g} s")
+        self.process = self._runner.runner.process
+        assert self.process is not None
+        self.process.connections = self.connections
 
     def end(self) -> None:
         """Stop the host. If it is idle, it gets a grace period to close its connections."""
@@ -105,8 +113,7 @@ class PackageHost:
         if self.process is None:
             self.fail_start("it is no longer needed")
         elif self.is_ready and not self.leases:
-            self._close_request = self._send_request("close")
-            self._kill_after(self.owner.settings.host_stop_grace_s, "it is no longer needed")
+            self._runner.end()
         else:
             self.kill("its node is stopping, or its package was deleted")
 
@@ -120,34 +127,26 @@ class PackageHost:
         if not self._has_responded:
             self.kill(f"it has not responded for {within_s:g} s: a trigger blocks its event loop")
         self._pinged_at, self._has_responded = now, False
-        self._send_request("ping")
-
-    def _send_request(self, what: str) -> int:
-        """Send a request that belongs to no lease, and return its number."""
-        self.send_frame(wire.DO, number := next(self.numbers), pack([what, 0]))
-        return number
+        self.send_frame(wire.DO, next(self.numbers), pack(["ping", 0]))
 
     def kill(self, reason: str) -> None:
-        """Kill the process. `on_death` is called later."""
+        """Kill the process. Its operations end later."""
         assert self.process is not None
         self.kill_reason = self.kill_reason or reason
         self.is_leaving = True
         self.process.kill()
 
-    def _kill_after(self, seconds: float, reason: str) -> None:
-        self._timer = asyncio.get_running_loop().call_later(seconds, self.kill, reason)
-
     def fail_start(self, why: str, code: str = "host_not_started") -> None:
         self._on_gone(HostFailed(f"the package {self.key.pin} failed to start: {why}", code=code))
 
-    def on_death(self, status: int) -> None:
+    def _on_exit(self, runner: DedicatedRunner, lost: LostRunner, failure: str) -> None:
         if not self.is_ready:
-            self.fail_start(self.kill_reason or f"{exit_text(status)} {self._last_output}".strip())
+            self.fail_start(self.kill_reason or failure)
             return
         how = (
             f"was stopped: {self.kill_reason}"
             if self.kill_reason
-            else f"exited unexpectedly: {exit_text(status)}"
+            else f"exited unexpectedly: {exit_text(lost.status)}"
         )
         if not self.is_ending:
             log.warning(
@@ -157,91 +156,53 @@ class PackageHost:
 
     def _on_gone(self, error: HostFailed) -> None:
         self.error, self.is_leaving, self.is_ready = error, True, False
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._egress_proxy is not None:
-            self._egress_proxy.close()
-        self.connections.close()
         for task in self._tasks:
             task.cancel()
         for lease in list(self.leases.values()):
-            lease.is_running = False
             lease.end(error)
         self.owner.schedule_reconcile()
 
-    # ---- messages from the host
+    def send_frame(self, kind: int, number: int, body: bytes = b"") -> None:
+        assert self.process is not None
+        self.process.send(encode_frame(ToConnection(kind, number, body)))
 
-    def on_frame(self, kind: int, number: int, body: bytes) -> None:
-        if not self.is_ready:
-            self._on_loaded(kind, body)
-        elif kind >= wire.REACH:
+    def _access_sessions(self) -> list[AccessSession]:
+        return [
+            each.access_session for each in self.leases.values() if each.is_running and each.access_session
+        ]
+
+    # ---- RunnerOwner
+
+    def on_ready(self, runner: RunnerSlot) -> None:
+        self.is_ready = not self.kill_reason
+        self.ready_at = self.used_at = clocks.awake()
+        for lease in list(self.leases.values()) if self.is_ready else ():
+            lease.on_ready()
+
+    def on_message(self, runner: RunnerSlot, message: FromRunner) -> None:
+        assert self.process is not None
+        if isinstance(message, FromLog) and self.process.output_budget_allows(len(message.text) + 1):
+            self.on_output(runner, message.stream, message.text)
+        elif isinstance(message, FromConnection) and self.is_ready:
+            try:
+                self._on_frame(message.kind, message.number, message.body)
+            except ValueError as error:  # The process stops reading, and calls `on_garbage`.
+                raise msgspec.DecodeError from error
+
+    def _on_frame(self, kind: int, number: int, body: bytes) -> None:
+        if kind >= wire.REACH:
             self.connections.on_frame(kind, number, body)
         elif (lease := self.leases.get(number)) is not None and lease.is_running:
-            lease.is_running = kind == wire.SAY
-            try:
-                lease.on_frame(kind, body)
-            except (ValueError, msgspec.MsgspecError):
-                lease.is_running = True  # The call has no valid response, and is lost with the host.
-                raise
-        elif number == self._close_request:
-            self.kill("it is no longer needed")
+            lease.on_frame(kind, body)
         else:
             self._has_responded = True
 
-    def on_output(self, stream: str, text: str) -> None:
+    def on_garbage(self, runner: RunnerSlot, reason: str) -> None:
+        self.kill("it sent an invalid message")
+
+    def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None:
         assert self.process is not None
-        if not self.is_ready:
-            self._last_output = text[:TEXT_CHARS_MAX]
-        text = f"{self.key.pin}: {WITHHELD if self.has_secrets and self.is_ready else text}"
+        text = f"{self.key.pin}: {WITHHELD if self.has_secrets else text}"
         if text != self._last_output:
             log_to_logger([LogLine(text, "stderr" if stream == "stderr" else "stdout", self.process.pid)])
-        if self.is_ready:
-            self._last_output = text
-
-    def _on_loaded(self, kind: int, body: bytes) -> None:
-        assert self._timer is not None
-        self._timer.cancel()
-        if kind != wire.RESULT:
-            self.kill(self.connections.output_filter(None, None).decode_failure(body).message)
-        if self.kill_reason or not self._start_egress_proxy():
-            return
-        self.is_ready = True
-        self.ready_at = self.used_at = clocks.awake()
-        for lease in list(self.leases.values()):
-            lease.on_ready()
-
-    def _start_egress_proxy(self) -> bool:
-        assert self.process is not None
-        rights, handoff = self.key.rights, self.process.handoff
-        if rights is None or handoff is None:
-            return True
-        from node.worker.connections.egress_proxy import EgressProxy
-
-        try:
-            resolver, *listeners = receive_sockets(handoff, rights.ports)
-        except SocketsInvalid as error:
-            self.kill(f"its sockets are invalid: {error}")
-            return False
-        self._egress_proxy = EgressProxy(
-            access_broker=self.owner.access_broker,
-            settings=self.owner.settings,
-            rights=rights,
-            resolver=resolver,
-            listeners=listeners,
-            sessions=self._access_sessions,
-            checked_addresses=self.connections.addresses_of,
-        )
-        return True
-
-    def _access_sessions(self) -> list[AccessSession]:
-        """Return the sessions that own new network connections: the running calls, or else the last users."""
-        running = [
-            each.access_session
-            for each in self.leases.values()
-            if each.is_running and each.access_session is not None
-        ]
-        return running or self.connections.last_users()
-
-    def send_frame(self, kind: int, number: int, body: bytes = b"") -> None:
-        assert self.process is not None
-        self.process.send_frame(kind, number, body)
+        self._last_output = text

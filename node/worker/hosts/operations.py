@@ -108,7 +108,8 @@ class HostOperation:
         self.end(None if kind == wire.RESULT else self.output_filter.decode_failure(body))
 
     def end(self, error: HostFailed | None) -> None:
-        """End the operation, which must not be running, and release its lease. Idempotent."""
+        """End the operation, which the host is not running, and release its lease. Idempotent."""
+        self.is_running = False
         self._error = self._error or error
         self._ended.set()
         if self.host.leases.pop(self.number, None) is None:

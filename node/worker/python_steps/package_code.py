@@ -38,6 +38,7 @@ from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
 from thaiyyal.host.loading import load_package
+from thaiyyal.host.server import HostServer
 from thaiyyal.host.shared_connections import ConnectionInstance, SharedConnection, close_all
 from thaiyyal.workflows import declarations
 from thaiyyal.workflows.function_run import FunctionRun, Log
@@ -56,9 +57,14 @@ class PackageCode:
         asyncio.set_event_loop(loop)
         before = copy_context()
         try:
-            load_package(setup.pin.partition("==")[0], folder)
+            metadata = load_package(setup.pin.partition("==")[0], folder)
         except step_types.StepFailed as error:
             raise StepTypesInvalid(error.message) from None
+        self._connections: dict[int, SharedConnection] = {}  # owned by the reader thread
+        self.host = HostServer(metadata, self._connections, self._send_frame) if setup.is_host else None
+        if self.host is not None:
+            self.loop: asyncio.AbstractEventLoop | None = loop
+            return
         libraries.preload()
         asyncio.set_event_loop(None)
         is_kept = sys.getrefcount(loop) > references or hasattr(loop, "_nest_patched")
@@ -71,7 +77,6 @@ class PackageCode:
         self._pin = setup.pin
         self._module_context = ModuleContext(before)
         self._functions = {name: self._function_of(each) for name, each in step_types.registered().items()}
-        self._connections: dict[int, SharedConnection] = {}  # owned by the reader thread
         self._sweep: asyncio.TimerHandle | None = None
 
     def attach(self, outbox: RunnerOutbox, background: BackgroundLoop, end: Callable[[int], None]) -> None:
@@ -179,7 +184,11 @@ class PackageCode:
 
     def on_connection_frame(self, frame: ToConnection) -> None:
         """Handle a frame from the node. The reader thread calls this."""
-        if frame.kind == wire.KEEP:
+        if frame.kind in (wire.DO, wire.CANCEL) and self.host is not None:
+            self._background.running_loop().call_soon_threadsafe(
+                self.host.on_frame, frame.kind, frame.number, frame.body
+            )
+        elif frame.kind == wire.KEEP:
             self._connections[frame.number] = SharedConnection(
                 self._send_frame, frame.number, *unpack(frame.body)
             )

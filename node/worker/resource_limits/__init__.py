@@ -3,7 +3,6 @@
 These runners are separate from the pool's slots. The leader decides which task gets how much.
 
 - `runners.py` (read this first) decides when a task gets its runner and when its outcome is reported.
-- `dedicated_runner.py` is the node's handle on one such runner.
 - `limiter.py` tracks the resources that the node offers, and sets the limits of each runner.
 - `machine.py` detects the available resources, and `cgroups.py` manages the node's delegated cgroup, if any.
 - `limit_supervisor.py` is each runner's parent process. It outlives all processes of the step, and monitors their

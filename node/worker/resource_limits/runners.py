@@ -22,7 +22,6 @@ from node import clocks
 from node.language.messages import ResourceSize, Usage
 from node.language.policies.resources import fits, memory_text, size_text
 from node.worker.messages import FromRunner, SegmentResult, TaskHeartbeat, TaskOutcome
-from node.worker.resource_limits.dedicated_runner import DedicatedRunner
 from node.worker.resource_limits.limiter import MeasuredRunnerUsage, ResourceLimiter, RunnerLimits
 from node.worker.sandbox.profiles import SandboxProfile
 from node.worker.sandbox.runners import SandboxPool
@@ -30,6 +29,7 @@ from node.worker.sandbox.sandboxed_runner import SandboxedRunner
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings
 from node.worker.supervision.child_process import LaunchSpec
+from node.worker.supervision.dedicated_runner import DedicatedRunner
 from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
 from node.worker.supervision.supervisor import SupervisorEvents, log_loss
 
@@ -46,7 +46,7 @@ class LimitedRun:
     dispatch: Dispatch
     limits: RunnerLimits
     profile: SandboxProfile | None  # the sandbox profile at its start, or None without a sandbox
-    handle: DedicatedRunner | SandboxedRunner
+    handle: DedicatedRunner
     is_waiting: bool = True  # the task waits for it to be ready
     started_at: float = 0.0  # when it got the task
     outcome: TaskOutcome | None = None  # deferred until its processes have exited
@@ -181,7 +181,7 @@ class LimitedRunners:
 
     def _start(self, dispatch: Dispatch, size: ResourceSize, profile: SandboxProfile | None) -> None:
         limits = self._limiter.reserve(size)
-        handle: DedicatedRunner | SandboxedRunner
+        handle: DedicatedRunner
         try:
             if profile is None:
                 handle = DedicatedRunner(
@@ -270,7 +270,7 @@ class LimitedRunners:
 
     # ---- cleanup
 
-    def _on_exit(self, handle: DedicatedRunner | SandboxedRunner, lost: LostRunner, failure: str) -> None:
+    def _on_exit(self, handle: DedicatedRunner, lost: LostRunner, failure: str) -> None:
         run = self._run_by_runner[handle.runner]
         self.on_lost(lost)  # This detaches the task from the runner.
         self._clean_up(run, lost, failure)

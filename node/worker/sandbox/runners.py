@@ -181,7 +181,6 @@ class SandboxPool:
             settings=settings,
             access_broker=self._access_broker,
             events=events,
-            on_change=lambda: None,
             on_gone=on_gone,
             keep=wrap_launch,
         )

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import socket
 from collections.abc import Callable
@@ -27,9 +26,7 @@ from node.worker.messages import (
     FromBrokerRequest,
     FromChunk,
     FromFailed,
-    FromPlan,
     FromRead,
-    FromReady,
     FromResults,
     FromRunner,
     FromStuck,
@@ -42,15 +39,14 @@ from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
 from node.worker.sandbox.view import is_within
 from node.worker.settings import MIB, WorkerSettings
 from node.worker.shared_page import LAST_STARTED
-from node.worker.supervision.child_process import LaunchSpec, exit_text
+from node.worker.supervision.child_process import LaunchSpec
+from node.worker.supervision.dedicated_runner import DedicatedRunner
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
-from node.worker.supervision.supervisor import SupervisorEvents, runner_settings
+from node.worker.supervision.runner_slot import KillReason, LostRunner
+from node.worker.supervision.supervisor import RunnerOwner, runner_settings
 
 if TYPE_CHECKING:
     from node.worker.connections.egress_proxy import EgressProxy
-
-log = logging.getLogger("thaiyyal.worker")
 
 # Beyond this, the runner is sending requests without reading the responses.
 _UNREAD_BYTES_MAX: Final = 256 * MIB
@@ -60,11 +56,8 @@ _LOAD_FAILURE_HINT: Final = (
 )
 
 
-class SandboxedRunner:
-    """Manages one sandboxed runner, and forwards its events to the pool once it is ready.
-
-    The runner's messages about plans are not trusted, and are ignored.
-    """
+class SandboxedRunner(DedicatedRunner):
+    """A runner in a sandbox, with its egress proxy and its access to large values."""
 
     def __init__(
         self,
@@ -73,9 +66,9 @@ class SandboxedRunner:
         *,
         settings: WorkerSettings,
         access_broker: AccessBroker,
-        events: SupervisorEvents,
-        on_change: Callable[[], None],
+        events: RunnerOwner,
         on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
+        on_change: Callable[[], None] = lambda: None,
         keep: Callable[[LaunchSpec], LaunchSpec] | None = None,
     ) -> None:
         """Start the runner. Raises `OSError`.
@@ -84,20 +77,15 @@ class SandboxedRunner:
         reason. `keep` puts it under a limit supervisor.
         """
         self.profile = profile
-        self.runner: Final = RunnerSlot(profile is not None and profile.is_io, is_sandboxed=True)
+        self.more_sessions: Callable[[], list[AccessSession]] = list  # the running operations of a host
         self.is_loaded = False
-        self.is_lost = False  # It was ready, and exited unexpectedly.
         self.ready_at = self.used_at = self.draining_since = clocks.awake()
         self.is_outdated = False  # It will get no more tasks, for example because the policies changed.
-        self._settings = settings
         self._access_broker = access_broker
-        self._events = events
         self._on_change = on_change
-        self._on_gone = on_gone
         self._loop = asyncio.get_running_loop()
         self._egress_proxy: EgressProxy | None = None
         self._refused: dict[str, str] = {}  # folder -> reason
-        self._start_error = ""
         self._first_cpu_task = (0, 0.0)  # (ticket, time at which it became the first)
         package = None if profile is None else profile.package
         with contextlib.ExitStack() as stack:
@@ -122,15 +110,16 @@ class SandboxedRunner:
             )
             launch = launch._replace(descriptors=(*launch.descriptors, theirs.fileno()))
             try:
-                self._process = self.runner.process = RunnerProcess.start(
-                    initial_settings, builder.environment, self, launch
+                sandboxed = initial_settings, builder.environment
+                super().__init__(
+                    launch, package, settings=settings, events=events, on_gone=on_gone, sandboxed=sandboxed
                 )
             except OSError:
                 self._handoff.close()
                 raise
         self._handoff.setblocking(False)
         self._payload_server = SandboxPayloadServer(Path(settings.payload_dir), self._process)
-        self._start_timer = self._loop.call_later(settings.start_timeout_s, self._on_start_timeout)
+        self.runner.is_io = profile is not None and profile.is_io
 
     @property
     def is_ending(self) -> bool:
@@ -141,13 +130,8 @@ class SandboxedRunner:
         """Assign a profile to a spare runner. A spare has no writable directories."""
         self.profile, self.runner.is_io = profile, profile.is_io
         if self.is_loaded:
-            self._start_timer = self._loop.call_later(self._settings.start_timeout_s, self._on_start_timeout)
+            self._limit_start()
             self._send_setup(profile)
-
-    def end(self) -> None:
-        """Kill the runner and all processes that its steps started."""
-        self.runner.is_retired = True
-        self._process.retire(is_idle=not self.runner.tasks)
 
     def report_folder_access(self, session: AccessSession) -> None:
         """Report the attempt's writable directories, which are mounted at startup and never requested."""
@@ -185,7 +169,12 @@ class SandboxedRunner:
 
     def on_message(self, process: RunnerProcess, message: FromRunner) -> None:
         if not self.runner.is_ready:
-            self._on_startup_message(message)
+            super().on_message(
+                process,
+                FromFailed(f"{message.message[:1800]}; {_LOAD_FAILURE_HINT}")
+                if isinstance(message, FromFailed)
+                else message,
+            )
         elif (
             isinstance(message, FromBrokerRequest | FromRead | FromChunk)
             and process.unsent_bytes > _UNREAD_BYTES_MAX
@@ -194,33 +183,18 @@ class SandboxedRunner:
         elif isinstance(message, FromRead | FromChunk):
             if not self._payload_server.handle_request(self.runner.tasks.get(message.ticket), message):
                 self.on_garbage(process, "a request for a large value that none of its tasks is waiting for")
-        elif not isinstance(message, FromPlan | FromReady | FromFailed):
+        else:
             if isinstance(message, FromResults) and self._egress_proxy is not None:
                 self.used_at = clocks.awake()
                 self._egress_proxy.accept_pending()  # A step may have connected just before it ended.
-            self._events.on_message(self.runner, message)
-
-    def on_garbage(self, process: RunnerProcess, reason: str) -> None:
-        self._events.on_garbage(self.runner, reason)
-
-    def on_output(self, process: RunnerProcess, stream: str, text: str) -> None:
-        if self.runner.is_ready:
-            self._events.on_output(self.runner, stream, text)
-        elif stream == "stderr":
-            self._start_error = text[:500]
+            super().on_message(process, message)
 
     def on_death(self, process: RunnerProcess, status: int) -> None:
-        self._start_timer.cancel()
         self._close_handoff()
         self._payload_server.close()
         if self._egress_proxy is not None:
             self._egress_proxy.close()
-        failure = ""
-        if not self.runner.is_ready and not self.runner.is_retired:
-            failure = self._start_error or f"it exited during startup: {exit_text(status)}"
-        elif not self.runner.is_retired:
-            self.is_lost = True
-        self._on_gone(self, self.runner.record_exit(status), failure)
+        super().on_death(process, status)
 
     # ---- startup
 
@@ -240,10 +214,8 @@ class SandboxedRunner:
                 self._refused[folder] = str(error)
         return opened
 
-    def _on_startup_message(self, message: FromRunner) -> None:
-        if isinstance(message, FromFailed):
-            self._start_error = f"{message.message[:2000]}; {_LOAD_FAILURE_HINT}"
-        elif isinstance(message, FromReady) and not self.is_loaded:
+    def _on_loaded(self) -> None:
+        if not self.is_loaded:
             self.is_loaded = True
             if self.profile is None:
                 self._start_timer.cancel()
@@ -263,12 +235,10 @@ class SandboxedRunner:
         try:
             resolver, *listeners = receive_sockets(self._handoff, profile.rights.ports)
         except SocketsInvalid as error:
-            self._start_error = self._start_error or f"its sockets are unusable: {error}"
-            self._process.kill()
+            self._fail_start(f"its sockets are unusable: {error}")
             return
         finally:
             self._close_handoff()
-        self._start_timer.cancel()
         self._egress_proxy = EgressProxy(
             access_broker=self._access_broker,
             settings=self._settings,
@@ -278,9 +248,8 @@ class SandboxedRunner:
             sessions=self._access_sessions,
             checked_addresses=None if profile.package is None else self._addresses_of,
         )
-        self.runner.is_ready = True
         self.ready_at = self.used_at = clocks.awake()
-        self._events.on_ready(self.runner)
+        super()._on_loaded()
         self._on_change()
 
     def _access_sessions(self) -> list[AccessSession]:
@@ -291,17 +260,15 @@ class SandboxedRunner:
             for each in tasks
             if each.access_session is not None and each.has_started(last_started)
         ]
-        return running or (
-            [] if self._process.connections is None else self._process.connections.last_users()
+        return (
+            running
+            or self.more_sessions()
+            or ([] if self._process.connections is None else self._process.connections.last_users())
         )
 
     def _addresses_of(self, host: str, port: int) -> list[str] | None:
         connections = self._process.connections
         return None if connections is None else connections.addresses_of(host, port)
-
-    def _on_start_timeout(self) -> None:
-        self._start_error = f"it was not ready after {self._settings.start_timeout_s:g} s"
-        self._process.kill()
 
     def _close_handoff(self) -> None:
         if self._handoff.fileno() >= 0:

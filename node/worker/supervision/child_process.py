@@ -1,4 +1,4 @@
-"""Starts, talks to, kills and reaps a child process that runs user code: a runner or a package host."""
+"""Starts, talks to, kills and reaps a child process that runs user code."""
 
 from __future__ import annotations
 

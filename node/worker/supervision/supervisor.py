@@ -42,8 +42,8 @@ class WorkerStartFailed(ThaiyyalError):
     definite = True
 
 
-class SupervisorEvents(Protocol):
-    """The callbacks through which a supervisor notifies its owner."""
+class RunnerOwner(Protocol):
+    """The callbacks through which the handle of a runner notifies its owner."""
 
     def on_ready(self, runner: RunnerSlot) -> None: ...
 
@@ -52,6 +52,10 @@ class SupervisorEvents(Protocol):
     def on_garbage(self, runner: RunnerSlot, reason: str) -> None: ...
 
     def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None: ...
+
+
+class SupervisorEvents(RunnerOwner, Protocol):
+    """The callbacks through which a supervisor notifies its owner."""
 
     def on_lost(self, lost: LostRunner) -> None:
         """Handle the loss of a ready runner. It is replaced unless the supervisor is closing."""

@@ -110,9 +110,9 @@ def children(node: NodeProcess, program: bytes) -> list[int]:
     return found
 
 
-async def test_programs_have_the_same_outcomes_when_the_package_host_is_killed_at_every_call(tmp_path):
+async def test_programs_have_the_same_outcomes_when_all_step_processes_are_killed_at_every_call(tmp_path):
     with running_cluster(tmp_path, voters=1, options=OPTIONS) as cluster:
-        await check_single_node(cluster, lambda: kill_all(children(cluster.nodes["v0"], b"host/__main__.py")))
+        await check_single_node(cluster, lambda: kill_all(children(cluster.nodes["v0"], b"worker.runner")))
 
 
 async def test_programs_have_the_same_outcomes_when_the_runners_are_killed_at_every_call(tmp_path):

@@ -14,6 +14,7 @@ import pytest
 
 from node.language import codec
 from node.language.packages.pins import with_pins
+from node.language.steps.base import Settings
 from node.worker.broker.access_broker import AccessBroker, StepRefused
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed, PackageTrigger, TriggerReadOptions
@@ -172,7 +173,10 @@ async def test_a_host_gets_only_a_connection_that_is_permitted_and_of_its_type(r
 
 async def test_the_password_is_redacted_from_all_host_output(rig, caplog):
     assert await rig.value("t.blab", data={"fails": False, **ECHO}) == [HIDDEN, "[secret other]", "key-0"]
-    assert [line.text for line in rig.logs] == [f"logged {HIDDEN}", f"printed {HIDDEN}"]
+    assert [line.text for line in rig.logs if line.text != WITHHELD] == [
+        f"logged {HIDDEN}",
+        f"printed {HIDDEN}",
+    ]
     assert codec.decode(rig.heartbeats[0].details) == HIDDEN
     assert (await rig.run("t.blab", data={"fails": True, **ECHO})).error.message.endswith(
         f"ValueError: {HIDDEN}"
@@ -399,7 +403,7 @@ async def test_a_sandboxed_host_reuses_permitted_connections_and_reaches_nothing
 
 @asynccontextmanager
 async def sandboxed(folder, **settings):
-    async with running(folder, **settings) as rig:
+    async with running(folder, language=Settings(allow_localhost=True), **settings) as rig:
         await rig.pool.sandboxes.probe()
         rig.rules = (
             f'permit (principal, action == Action::"connect", resource == Host::"127.0.0.1:{rig.port}");'

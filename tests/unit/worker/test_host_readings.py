@@ -25,7 +25,7 @@ async def sent(*values):
             yield Event(value)
 
     bodies = Bodies()
-    reading = asyncio.create_task(HostTriggerReader(bodies, 1, 256).read(events(), has_positions=False))
+    reading = asyncio.create_task(HostTriggerReader(bodies.send, 1, 256).read(events(), has_positions=False))
     await asyncio.sleep(0)
     reading.cancel()
     await asyncio.wait([reading])
