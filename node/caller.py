@@ -99,6 +99,8 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     """The workflow whose `sub_workflow` step acts for the caller. Policies read it as `context.parent`."""
     epoch: int = NO_EPOCH
     """The epoch of the tenant in the directory of partitions that routed the call, or one of the constants above."""
+    deploys: bool = False
+    """Whether the caller's API token has the permission `code:deploy`, whatever its role."""
 
     def as_logged(self) -> LoggedCaller:
         """Return the fields that are stored in the Raft log."""

@@ -438,6 +438,7 @@ def ask_role(
             f"{made['who']} is {made['role']}{only} until {local_time_text(made['until'])}: grant {made['id']}"
         )
     )
+    _print_notes(made)
 
 
 @click.command()

@@ -39,7 +39,7 @@ class IncompleteVersion:
 
 
 async def find_incomplete(client: Client, stored: Sequence[Package]) -> list[IncompleteVersion]:
-    """Return the versions that lack wheels for a live node. Only a cluster admin may list the kinds of machine."""
+    """Return the versions that lack wheels for a live node. Listing the kinds of machine needs `code:deploy`."""
     if not (unready := [each for each in stored if each.lacking]):
         return []
     machines = msgspec.convert((await client.packages.machines())["machines"], list[MachineKind])

@@ -38,7 +38,7 @@ async def plan_missing_wheels(
         if refusal.status != 403:
             raise
         if pins := [each.pin for each in stored if any(node.state == "lacking" for node in each.nodes)]:
-            text = "To add missing wheels, run this command as a cluster admin, through a voter"
+            text = "To add missing wheels, run this command with the permission code:deploy, through a voter"
             notes.append(f"warning: some nodes lack {abbreviate_list(pins)}. {text}")
         return []
     if not versions:

@@ -235,7 +235,7 @@ class ProjectPackages(WorkflowValidator):
         An inline workflow gets the newest version of a project's steps, so other old content is added again under a
         new number.
         """
-        same = [each for each in stored if steps.is_content_of(each)]
+        same = [each for each in stored if each.usable and steps.is_content_of(each)]
         if not same or same[0] is stored[0] or steps.package != self._own_name:
             return next(iter(same), None)
         pinned = set()

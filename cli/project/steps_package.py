@@ -234,8 +234,8 @@ async def upload(client: Client, steps: CodePackage, version: str, previous: Pac
     except ApiError as refusal:
         if refusal.status == 403 and refusal.code != "role_forbidden":
             refusal.what_to_do = (
-                "New or changed Python code runs on every node, so only an admin of the whole cluster can add it. "
-                "Use an admin's token, or ask an admin to run this command."
+                "New or changed Python code needs the permission code:deploy, for code of your own tenant. A cluster "
+                "admin can create a token with it: thaiyyal-node access tokens create NAME --role author --deploy"
             )
         raise
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from node.authorization.cedar import CedarPolicySet
 from node.authorization.permissions import ROLES, Permission
 from node.authorization.policies import (
+    DEPLOYER,
     SCHEMA,
     PolicyApprovalRequirement,
     merge_policies,
@@ -278,6 +279,8 @@ def _cedar_request(
     parents = [{"type": "Group", "id": group} for group in caller.groups]
     if role in ROLES:
         parents.append({"type": "Role", "id": role})
+    if caller.deploys:
+        parents.append({"type": "Role", "id": DEPLOYER})
     tenant = {"type": "Tenant", "id": caller.tenant}
     resource_parents = (
         [tenant]

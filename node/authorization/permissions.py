@@ -39,6 +39,7 @@ class Permission(StrEnum):
     CLUSTER = "cluster:read"
     CLUSTER_OPERATE = "cluster:operate"
     CLUSTER_ADMIN = "cluster:admin"
+    DEPLOY = "code:deploy"
 
 
 class PermissionRequirement(NamedTuple):
@@ -93,7 +94,10 @@ PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
         "operator", "Pause queues, drain and pause nodes, and transfer leadership", everywhere=True
     ),
     Permission.CLUSTER_ADMIN: PermissionRequirement(
-        "admin", "Manage nodes, backups, quotas, budgets, packages and encryption keys", everywhere=True
+        "admin", "Manage nodes, backups, quotas, budgets, integrations and encryption keys", everywhere=True
+    ),
+    Permission.DEPLOY: PermissionRequirement(
+        "admin", "Deploy Python code; a token with `--deploy` has this for its tenant's code", everywhere=True
     ),
 }
 
@@ -102,6 +106,8 @@ def permits(caller: Caller | None, permission: Permission) -> bool:
     """Return whether the caller's role has the permission in its tenant. `caller` is None if unauthenticated."""
     requirement = PERMISSION_REQUIREMENTS[permission]
     if requirement.role is None:
+        return True
+    if permission is Permission.DEPLOY and caller is not None and caller.deploys:
         return True
     if caller is None or caller.role not in ROLES or (requirement.everywhere and not caller.everywhere):
         return False
@@ -126,6 +132,8 @@ def describe_missing_permission(caller: Caller, permission: Permission) -> str:
     """Explain to the caller why `permits` returned False."""
     requirement = PERMISSION_REQUIREMENTS[permission]
     has = f"{caller.subject} has the role {caller.role or '(none)'} in tenant {caller.tenant}"
+    if permission is Permission.DEPLOY:
+        return f"{has}; this operation ({permission}) needs a token created with --deploy, or admin for all tenants"
     if requirement.everywhere and not caller.everywhere:
         return f"{has}; this cluster-wide operation ({permission}) needs {requirement.role} for all tenants"
     return f"{has}; this operation ({permission}) needs {requirement.role}"

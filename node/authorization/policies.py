@@ -42,6 +42,8 @@ _AGREE: Final = re.compile(r"([1-9][0-9]?) of (\S(?:.{0,198}\S)?)")
 _URGENT: Final = re.compile(r"([1-9][0-9]{0,3})(s|m|h)")
 _SECONDS: Final = {"s": 1.0, "m": 60.0, "h": 3600.0}
 urgent_s_max: Final = 8 * 3600.0
+DEPLOYER: Final = "deploy token"
+"""The role that policies see, besides its own, on a token that was created with `--deploy`."""
 GRANTS_RULE: Final = "grants"
 """The name of the built-in policy that requires an admin to approve a request for a role."""
 _ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9 ._-]{0,79}")
@@ -64,6 +66,7 @@ RESOURCE_TYPES: Final[Mapping[Permission, tuple[str, ...]]] = {
     Permission.CLUSTER: (_QUEUE, _CLUSTER),
     Permission.CLUSTER_OPERATE: (_QUEUE, _CLUSTER),
     Permission.CLUSTER_ADMIN: (_CLUSTER,),
+    Permission.DEPLOY: (_CLUSTER,),
 }
 """The resource types that each permission applies to. Anything without a type counts as its tenant or the cluster."""
 
@@ -111,6 +114,8 @@ def _built_in() -> str:
             rules.append(
                 f'@id("{id}")\npermit (principal in Role::"{role}", action in [{", ".join(named)}], resource){when};'
             )
+    scope = f'principal in Role::"{DEPLOYER}", action == Action::"{Permission.DEPLOY}", resource'
+    rules.append(f'@id("role {DEPLOYER}")\npermit ({scope});')
     return "\n".join(rules) + "\n"
 
 

@@ -32,12 +32,13 @@ class SyncAccess(BlockingCalls):
         ttl_s: float = 90 * 86400.0,
         requests_per_s_max: float = 0.0,
         documents_only: bool = False,
+        deploys: bool = False,
         **options: Never,
     ) -> ApiToken:
         """Create an API token. Its `text` cannot be retrieved again.
 
         `tenant` defaults to the caller's tenant, and `*` means all tenants. A token with `documents_only` can only run
-        trusted GraphQL documents.
+        trusted GraphQL documents. One with `deploys` can deploy its tenant's code: read its `notes`.
         """
         return self._wait(
             self._calls.create_token(
@@ -47,6 +48,7 @@ class SyncAccess(BlockingCalls):
                 ttl_s=ttl_s,
                 requests_per_s_max=requests_per_s_max,
                 documents_only=documents_only,
+                deploys=deploys,
                 **options,
             )
         )

@@ -34,6 +34,7 @@ export type Permission =
   | "cluster:read"
   | "cluster:operate"
   | "cluster:admin"
+  | "code:deploy"
 
 interface CurrentUser {
   subject: string

@@ -74,6 +74,7 @@ command.add_command(tokens, "tokens")
     is_flag=True,
     help="Allow only the trusted GraphQL documents of `access documents`.",
 )
+@click.option("--deploy", "deploys", is_flag=True, help="Also allow deploying the tenant's Python code.")
 @click.option("--quiet", "-q", is_flag=True, help="Print only the token, for scripts.")
 @change_request_options
 @node_option
@@ -86,6 +87,7 @@ def create_command(
     ttl: float,
     rate: float,
     documents_only: bool,
+    deploys: bool,
     quiet: bool,
     addresses: list[str],
     as_json: bool,
@@ -97,7 +99,7 @@ def create_command(
 
     \b
     Example:
-      thaiyyal-node access tokens create ci --role author --ttl 30d
+      thaiyyal-node access tokens create ci --role author --deploy --ttl 30d
     """
     if everywhere and tenant is not None:
         raise click.UsageError("choose one: --tenant NAME or --everywhere")
@@ -105,13 +107,21 @@ def create_command(
     token = call_node(
         addresses,
         lambda client: client.access.create_token(
-            name, role=role, tenant=chosen, ttl_s=ttl, requests_per_s_max=rate, documents_only=documents_only
+            name,
+            role=role,
+            tenant=chosen,
+            ttl_s=ttl,
+            requests_per_s_max=rate,
+            documents_only=documents_only,
+            deploys=deploys,
         ),
     )
     _print_new(token, quiet=quiet, as_json=as_json)
 
 
 def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
+    for each in token.notes:
+        note(f"warning: {each}")
     if as_json:
         print_json(asdict(token))
         return
@@ -156,7 +166,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
                 token.id,
                 token.name,
                 token.tenant,
-                token.role,
+                token.role + ", deploy" * token.deploys,
                 "suspended" if token.suspended else token.expires_at[:10],
                 age_text(token.used_at) if token.used_at else "never",
                 age_text(token.created_at),

@@ -67,6 +67,7 @@ class AuthenticatedIdentity(Struct, frozen=True):
     """See `Caller.login_at`."""
     issued_at: float = 0.0
     documents_only: bool = False
+    deploys: bool = False
 
 
 class NoRoleAssigned(Forbidden):
@@ -252,6 +253,7 @@ class Authenticator:
             token.requests_per_s_max,
             login_at=token.created_at,
             documents_only=token.documents_only,
+            deploys=token.deploys,
         )
 
 
@@ -280,6 +282,7 @@ def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) 
             identity.groups,
             identity.login_at,
             issued_at=identity.issued_at,
+            deploys=identity.deploys,
         )
     if tenant is None:
         named = [each for each in roles if each != ALL_TENANTS]
@@ -305,6 +308,7 @@ def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) 
         identity.groups,
         identity.login_at,
         issued_at=identity.issued_at,
+        deploys=identity.deploys,
     )
 
 

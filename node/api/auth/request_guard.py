@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
@@ -28,6 +29,7 @@ from node.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_call
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import Forbidden, NotFound, ThaiyyalError
+from node.feature_levels import LEVEL_0_24
 
 FAILED_LOGINS_PER_S_MAX: Final = 20.0
 """The rate limit for failed logins from one address.
@@ -159,6 +161,10 @@ class RequestGuard:
         """
         if route.permission is Permission.OPEN:
             return caller
+        if route.permission is Permission.DEPLOY and self._node.level() < LEVEL_0_24:
+            route = dataclasses.replace(
+                route, permission=Permission.CLUSTER_ADMIN
+            )  # Older nodes know only this.
         policies = self._node.policies
         if policies is not None and caller.method != RECOVERY:
             has_policies = policies.are_given(caller)

@@ -5,6 +5,7 @@ from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
     check_no_mistakes,
+    check_packages_usable,
     check_requirement,
     may_read_all,
 )

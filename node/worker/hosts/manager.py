@@ -91,9 +91,11 @@ class HostManager:
 
     # ---- for features
 
-    async def describe(self, folder: Path, name: str, version: str) -> PackageDescription:
-        """Load the package in `folder` in a temporary host, and return its description."""
-        host = self.host_for(HostKey(f"{name}=={version}", "", None, next(self._describe_groups)), folder)
+    async def describe(self, folder: Path, name: str, version: str, tenant: str = "") -> PackageDescription:
+        """Describe the package in `folder` in a temporary host, which is sandboxed if the steps of `tenant` are."""
+        pin = f"{name}=={version}"
+        key = self.key_for(pin, _standalone_session(tenant, "", "")) if tenant else HostKey(pin, "", None)
+        host = self.host_for(key._replace(group=next(self._describe_groups)), folder)
         host.is_leaving = True
         description = await HostOperation(host, None, None, "describe").result(dict[str, Any])
         try:

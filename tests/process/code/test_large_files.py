@@ -57,12 +57,17 @@ def length(*, text: str) -> int:
     return len(text)
 """
 CLASSIFIED = """
-@workflow(classes={"make": "personal"})
-async def classified(ctx, size: int):
+@step_type("passport", effect="read")
+def passport(*, size: int, pid_file: str) -> File:
+    os.kill(int(open(pid_file).read()), 9)  # The turn that receives this file is therefore a replay.
+    return File(bytes(size), "application/pdf", "ann.pdf")
+
+@workflow(classes={"passport": "personal"})
+async def classified(ctx, size: int, pid_file: str):
     print(os.getpid())
-    names = [(await ctx.call(make, seed=seed, size=size)).name for seed in range(2)]
+    await ctx.call(make, seed=0, size=size)
     await ctx.signal("go")
-    return names[-1]
+    return (await ctx.call(passport, size=size, pid_file=pid_file)).name
 """
 
 
@@ -158,11 +163,11 @@ def test_encrypted_files_replay_after_the_leader_is_killed(tmp_path):
 def test_a_replay_gives_the_data_classes_of_its_files_to_later_calls(tmp_path):
     with embedded_node(tmp_path / "data", *privacy_options(tmp_path)) as running, running.client() as client:
         deploy(client, SOURCE + CLASSIFIED)
-        id = client.start(workflow_id="classified", inputs={"size": 40 * MIB}).id
-        eventually(lambda: client.calls(id, values=False)[2:], what="the wait", every_s=0.5, timeout_s=WAIT_S)
-        os.kill(int(eventually(lambda: client.logs(id))[0].text), signal.SIGKILL)
+        pid_file = tmp_path / "pid"
+        id = client.start(workflow_id="classified", inputs={"size": 33 * MIB, "pid_file": str(pid_file)}).id
+        pid_file.write_text(eventually(lambda: client.logs(id), what="the log")[0].text)
         client.signal(id, "go")
-        assert ended(client, id) == "1.pdf"
-        headers = running.headers | {"X-Thaiyyal-Masks": "1"}
-        with urlopen(Request(f"{running.url}/v1/executions/{id}", headers=headers)) as response:
+        assert ended(client, id) == "ann.pdf"
+        headers = running.headers | {"X-Thaiyyal-Masks": "all"}
+        with urlopen(Request(f"{running.address}/v1/executions/{id}", headers=headers)) as response:
             assert "personal" in json.load(response)["final_output"]

@@ -35,6 +35,8 @@ class ApiToken:
     text: str | None = field(default=None, repr=False)
     documents_only: bool = False
     suspended: bool = False
+    deploys: bool = False
+    notes: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,17 +74,20 @@ class AccessCalls:
         ttl_s: float = 90 * 86400.0,
         requests_per_s_max: float = 0.0,
         documents_only: bool = False,
+        deploys: bool = False,
     ) -> ApiToken:
         """Create an API token. Its `text` cannot be retrieved again.
 
         `tenant` defaults to the caller's tenant, and `*` means all tenants. A token with `documents_only` can only run
-        trusted GraphQL documents.
+        trusted GraphQL documents. One with `deploys` can deploy its tenant's code: read its `notes`.
         """
         body = {"name": name, "role": role, "ttl_s": ttl_s, "requests_per_s_max": requests_per_s_max}
         if tenant is not None:
             body["tenant"] = tenant
         if documents_only:  # earlier releases refuse the field
             body["documents_only"] = True
+        if deploys:
+            body["deploys"] = True
         return decode(
             ApiToken, await self._connection.call("POST", "/v1/access/tokens", body=body, repeatable=False)
         )

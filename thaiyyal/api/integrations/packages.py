@@ -61,6 +61,7 @@ class Package:
     lock: str | None = None
     workflows: Sequence[str] = ()
     in_history: bool | None = None
+    usable: bool = True
 
     @property
     def lacking(self) -> dict[str, str]:

@@ -21,9 +21,12 @@ export function useResubmittedBody<T>() {
 }
 
 /** Create a token and return its text. If approval is required, save the body and rethrow. */
-export async function makeToken(path: string, body: unknown): Promise<string> {
+export const makeToken = async (path: string, body: unknown) => (await requestToken(path, body)).text
+
+/** Create a token like `makeToken`, and also return the node's warnings about it. */
+export async function requestToken(path: string, body: unknown) {
   try {
-    return (await post<{ text: string }>(path, body)).text
+    return await post<{ text: string; notes?: string[] }>(path, body)
   } catch (error) {
     if (error instanceof ApprovalRequired)
       sessionStorage.setItem(storageKeyOf(error.request), JSON.stringify(body))

@@ -41,6 +41,7 @@ from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
     check_no_mistakes,
+    check_packages_usable,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.leader.versions.registry import WorkflowRegistry
@@ -321,6 +322,7 @@ class StartHandler:
             compiled = self._definition_cache.cached(request.workflow)
             if compiled is None:
                 compiled = await self._definition_cache.compiled(request.workflow)
+            check_packages_usable(self._replica.state, request.tenant, compiled)
             workflow_id, version = self._inline_workflows.identity(request, compiled)
             if request.refuses_mistakes and earlier is None:
                 check_no_mistakes(self._replica.state, request.tenant, compiled)

@@ -151,11 +151,23 @@ class AuthorizationContext:
         is_one_of_many = thing.name not in ("", UNNAMED) and thing != INLINE_WORKFLOW
         if is_one_of_many and thing not in self._named_for(permission):
             return self.verdict(permission, PolicyResource(thing.kind, UNNAMED))
+        caller = self._caller
+        if permission is Permission.DEPLOY and not caller.deploys:
+            # `cluster:admin` includes this permission, so the rules that restrict an admin apply to it too.
+            admin = self.verdict(Permission.CLUSTER_ADMIN, CLUSTER)
+            if admin.answer == "yes":
+                caller = replace(caller, deploys=True)
+            elif (
+                admin.answer == "held"
+                or admin.max_age_s is not None
+                or permits(replace(caller, role=self.role(CLUSTER)), Permission.CLUSTER_ADMIN)
+            ):
+                return admin
         if thing.kind in _CLUSTER_KINDS:  # A tenant's rules cannot permit anything on the cluster.
-            found = self._evaluate(self._global_evaluator, permission, thing)
+            found = self._evaluate(self._global_evaluator, caller, permission, thing)
             if found.answer == "no" or self._evaluator is self._global_evaluator:
                 return found
-        return self._evaluate(self._evaluator, permission, thing)
+        return self._evaluate(self._evaluator, caller, permission, thing)
 
     def _decide_for_any(self, permission: Permission) -> AuthorizationDecision:
         """Return the verdict on the tenant if a rule decides that, otherwise the best one for any of its workflows."""
@@ -171,16 +183,14 @@ class AuthorizationContext:
         return best
 
     def _evaluate(
-        self, evaluator: PolicyEvaluator | None, permission: Permission, thing: PolicyResource
+        self, evaluator: PolicyEvaluator | None, caller: Caller, permission: Permission, thing: PolicyResource
     ) -> AuthorizationDecision:
         role = self.role(thing)
         if evaluator is None:
-            return AuthorizationDecision(
-                "yes" if permits(replace(self._caller, role=role), permission) else "no"
-            )
+            return AuthorizationDecision("yes" if permits(replace(caller, role=role), permission) else "no")
         agreed = {rule for _, grant in self.grants if grant_applies_to(grant, thing) for rule in grant.rules}
         agreed.update(self._caller.agreed)
-        found = evaluator.decide(self._caller, role, permission, thing, self._wall, agreed)
+        found = evaluator.decide(caller, role, permission, thing, self._wall, agreed)
         return (
             AuthorizationDecision("yes", found.permitted_by)
             if found.answer == "held" and DRY_RUN in agreed
@@ -204,6 +214,7 @@ def caller_cache_key(caller: Caller) -> tuple[object, ...]:
         caller.signers,
         caller.intervenes,
         caller.parent,
+        caller.deploys,
         caller.method == "local" or caller.login_at,
     )
 
@@ -247,6 +258,10 @@ def raise_denied(
         raise Unsigned(f"{who}: {named} forbids it{_signatures_text(caller, thing, verdict.signers)}")
     if verdict.rules:
         raise Forbidden(f"{who}: {named} forbids it for every role")
+    if permission is Permission.DEPLOY:
+        raise Forbidden(
+            f"{describe_missing_permission(caller, permission)}, or a cluster-wide rule that permits it"
+        )
     limited = f" --workflow {thing.name}" if thing.kind == "Workflow" and thing != ANY else ""
     command = f"thaiyyal-node access request {PERMISSION_REQUIREMENTS[permission].role}{limited} --for 2h --why REASON"
     raise Forbidden(

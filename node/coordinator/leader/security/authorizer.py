@@ -45,6 +45,7 @@ from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import ALL, GrantKey, RbacTables, TemporaryGrant
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
+from node.feature_levels import LEVEL_0_24
 
 _READS: Final = frozenset({Permission.READ, Permission.WORKFLOWS})
 _CACHED_MAX: Final = 50_000  # Decisions, of about 400 bytes each. Above this, the cache is cleared.
@@ -193,7 +194,10 @@ class Authorizer:
         fresh login.
         """
         context = self.context_for(caller)
-        return [each for each in Permission if each is Permission.OPEN or context.is_possible(each)]
+        known = [
+            each for each in Permission if each is not Permission.DEPLOY or self._state().level >= LEVEL_0_24
+        ]
+        return [each for each in known if each is Permission.OPEN or context.is_possible(each)]
 
     def mentions_workflow(self, tenant: str, workflow_id: str) -> bool:
         """Return whether a rule or grant mentions this workflow, or inline workflows."""

@@ -23,6 +23,16 @@ def check_no_mistakes(state: State, tenant: str, compiled: CompiledDefinition) -
         state.extensions.only(ValueGuard).check_classes_exist(state, tenant, compiled.written.custom_classes)
 
 
+def check_packages_usable(state: State, tenant: str, compiled: CompiledDefinition) -> None:
+    """Raise Forbidden if a new definition uses code that another tenant has deployed for itself."""
+    for pin in compiled.control.packages:
+        if (row := state.packages.get(pin)) is not None and not row.is_usable_by(tenant):
+            raise Forbidden(
+                f"the workflow uses steps of {pin}, which another tenant has deployed: rename your steps, or ask a "
+                "cluster admin to deploy that code for this tenant"
+            )
+
+
 def check_feature_levels(state: State, compiled: CompiledDefinition) -> None:
     """Raise Conflict or Unavailable if a member on an older release would reject or misread the definition."""
     for need in compiled.needs:

@@ -22,6 +22,7 @@ from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
     check_no_mistakes,
+    check_packages_usable,
 )
 from node.coordinator.leader.versions.definition_store import DefinitionStore
 from node.coordinator.oversized_steps import find_oversized_steps, member_resources_of
@@ -116,6 +117,7 @@ class WorkflowRegistry:
             may_read = self._authorizer.may_read_workflow
             check_new_version(self._replica.state, own_tenant(), workflow_id, compiled, may_read)
         check_feature_levels(self._replica.state, compiled)
+        check_packages_usable(self._replica.state, own_tenant(), compiled)
         if (
             self._replica.state.level >= PACKAGES_LEVEL
             and compiled.control.level == 1

@@ -48,6 +48,8 @@ class ApiToken(Struct, frozen=True, array_like=True):
     """Restricts the token to the tenant's trusted GraphQL documents. From feature level 12 on."""
     suspended: bool = False
     """The token is rejected until an admin confirms it, after a restore or recovery. From feature level 20 on."""
+    deploys: bool = False
+    """Gives the token the permission `code:deploy`. From feature level 21 on."""
 
     @property
     def external_creator(self) -> str:

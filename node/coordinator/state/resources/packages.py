@@ -42,6 +42,12 @@ class StoredPackage(Struct, array_like=True, frozen=True):
     revision: str = ""
     added_at: float = 0.0
     added_by: str = ""
+    tenant: str = ""  # the tenant that deployed this code, or "" if unknown; since feature level 21
+    is_private: bool = False  # Only that tenant may use it, because no cluster admin has added it.
+
+    def is_usable_by(self, tenant: str) -> bool:
+        """Return whether the workflows of a tenant may run this version."""
+        return not self.is_private or self.tenant == tenant
 
     @property
     def payloads(self) -> list[bytes]:

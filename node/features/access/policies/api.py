@@ -30,6 +30,7 @@ from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
 from node.coordinator.interface.access import ALL, PolicyText
 from node.errors import AgreementNeeded, ThaiyyalError
+from node.features.access.policies.deploy_notes import deploy_notes, policy_deploy_notes
 from node.features.access.policies.impact_analysis import CHANGES_LISTED_MAX, find_changed_decisions
 from node.features.access.policies.queries import (
     GRANT_S_MAX,
@@ -212,6 +213,7 @@ async def _rules_response(call: Call, owner: str, found: PolicyText) -> Policies
             notes = await asyncio.to_thread(step_policy_notes, [cluster_text, found.text])
             if owner != ALL:
                 notes += await _unknown_names_in_policies(call, found.text)
+    notes += await policy_deploy_notes(call, owner, rules)
     summaries = [
         from_fields(
             PolicySummary,
@@ -399,7 +401,11 @@ async def grant_role(call: Call, body: GrantBody) -> GrantResponse:
         body.reason,
         tuple(body.workflows),
     )
-    return GrantResponse.of(await call.call_leader(mutation))
+    view = await call.call_leader(mutation)
+    if not (view.grant.everywhere and view.grant.role == ROLES[-1]):
+        return GrantResponse.of(view)
+    who = f"if {view.grant.who} has a role for all tenants, they"
+    return GrantResponse.of(view, await deploy_notes(call, who, call.caller.tenant))
 
 
 @Route("DELETE /v1/access/grants/{id}", "revokeGrant", Permission.ACCESS, problems=UPDATE_PROBLEMS)

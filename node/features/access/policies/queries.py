@@ -47,7 +47,13 @@ from node.errors import (
     RequestInvalid,
     Unavailable,
 )
-from node.feature_levels import ACCESS_POLICIES_LEVEL, CONNECTIONS_LEVEL, LEVEL_0_23, STEP_POLICIES_LEVEL
+from node.feature_levels import (
+    ACCESS_POLICIES_LEVEL,
+    CONNECTIONS_LEVEL,
+    LEVEL_0_23,
+    LEVEL_0_24,
+    STEP_POLICIES_LEVEL,
+)
 from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
 from node.tenants import key_of
@@ -161,7 +167,9 @@ async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:
 def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> None:
     """Raise `Conflict` or `Unavailable` if a policy needs a feature level that the cluster lacks."""
     for rule in policies:
-        if '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
+        if f'"id": "{Permission.DEPLOY}"' in rule.canonical_json:
+            what, level = f"names {Permission.DEPLOY}", LEVEL_0_24
+        elif '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
             what, level = "reads context.intervention or context.parent", LEVEL_0_23
         elif "use" in rule.step_actions or 'type": "Connection"' in rule.canonical_json:
             what, level = "applies to connections", CONNECTIONS_LEVEL

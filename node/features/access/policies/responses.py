@@ -104,10 +104,11 @@ class GrantResponse(Struct, frozen=True):
     made_by: str
     suspended: Annotated[bool, Doc("The grant has no effect until an admin reactivates it.")]
     used_at: Annotated[NullIfEmpty[Timestamp], Doc("The time of the holder's last API call, to the minute.")]
+    notes: Annotated[Sequence[str], Doc("Warnings about what a new grant can reach. Empty in lists.")] = ()
 
     @classmethod
-    def of(cls, view: GrantView) -> GrantResponse:
-        return from_fields(cls, view.grant, id=view.id)
+    def of(cls, view: GrantView, notes: Sequence[str] = ()) -> GrantResponse:
+        return from_fields(cls, view.grant, id=view.id, notes=notes)
 
 
 @schema_name("Rights")

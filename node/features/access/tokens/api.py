@@ -20,6 +20,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.partitions import query_partitions
 from node.api.shared.queries import ListPermissions
+from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
 from node.coordinator.interface.access import (
@@ -29,7 +30,8 @@ from node.coordinator.interface.access import (
     Quota,
 )
 from node.errors import NotFound, Problem
-from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
+from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
+from node.features.access.policies.deploy_notes import deploy_notes
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import GrantableRole, needs_cost_level
 from node.features.access.tokens.queries import (
@@ -64,7 +66,7 @@ class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The settings of a new API token.
 
     `tenant` defaults to the caller's tenant; `*` means all tenants. With `documents_only`, the token can only run
-    trusted GraphQL documents.
+    trusted GraphQL documents. With `deploys`, which only a cluster admin can set, it can deploy its tenant's code.
     """
 
     name: Annotated[str, Meta(min_length=1, max_length=100)]
@@ -73,6 +75,7 @@ class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
     ttl_s: Annotated[float, Meta(ge=1, le=ttl_s_max)] = 90 * 86400.0
     requests_per_s_max: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
     documents_only: bool = False
+    deploys: bool = False
 
 
 class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -139,6 +142,9 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
     """
     if body.documents_only:  # An older leader would create a token with the role's full permissions.
         call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
+    if body.deploys:
+        call.check_level(LEVEL_0_24, "tokens that deploy code")
+        await call.check(Permission.CLUSTER_ADMIN, CLUSTER)  # The code runs on the nodes of all tenants.
     grantable: GrantableRole | None = None
     if call.home is not call.server:  # Only the tenant's own partition knows the caller's temporary grants.
         grantable = await call.home.node.call_leader(GetGrantableRole())
@@ -149,10 +155,13 @@ async def create_token(call: Call, body: ApiTokenBody) -> NewApiToken:
         ttl_s=body.ttl_s,
         requests_per_s_max=body.requests_per_s_max,
         documents_only=body.documents_only,
+        deploys=body.deploys,
         grantable=grantable,
     )
     call.audit_at_home(token.id)
-    return from_fields(NewApiToken, token, text=text)
+    may_deploy = token.deploys or (token.role, token.tenant) == (ROLES[-1], ALL_TENANTS)
+    notes = await deploy_notes(call, "this token", token.tenant) if may_deploy else []
+    return from_fields(NewApiToken, token, text=text, notes=notes)
 
 
 @Route(
@@ -185,7 +194,7 @@ async def recover(call: Call) -> NewApiToken:
         ttl_s=90 * 86400.0,
         policy_bypass_s=RECOVERY_S,
     )
-    return from_fields(NewApiToken, token, text=text)
+    return from_fields(NewApiToken, token, text=text, notes=())
 
 
 @Route(

@@ -221,6 +221,7 @@ class ApiAccess(BackgroundService):
         requests_per_s_max: float = 0.0,
         policy_bypass_s: float = 0.0,
         documents_only: bool = False,
+        deploys: bool = False,
         grantable: GrantableRole | None = None,
     ) -> tuple[ApiToken, str]:
         """Create a token and return it with its secret, which is not stored.
@@ -245,6 +246,7 @@ class ApiAccess(BackgroundService):
             requests_per_s_max=requests_per_s_max,
             above_until=policy_bypass_s,  # The leader adds the current time.
             documents_only=documents_only,
+            deploys=deploys,
         )
         return await self._call_leader("create", _Create(token, ttl_s, grantable), ApiToken), secret.text
 

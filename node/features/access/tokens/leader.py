@@ -18,7 +18,7 @@ from node.coordinator.interface.access import (
 )
 from node.coordinator.interface.commands import commands as c
 from node.errors import Forbidden
-from node.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL
+from node.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
 from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
 
 if TYPE_CHECKING:
@@ -57,6 +57,8 @@ class AccessRegistry:
         """
         if token.documents_only:
             self._coordinator.commands.check_level(GRAPHQL_LEVEL)
+        if token.deploys:
+            self._coordinator.commands.check_level(LEVEL_0_24)
         now = self._coordinator.cluster_clock.now()
         ttl_s = min(ttl_s, self._longest_life_s(current_caller(), token.role, grantable))
         above_until = now + token.above_until if token.above_until else 0.0

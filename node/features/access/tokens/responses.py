@@ -43,6 +43,7 @@ class TokenResponse(Struct, frozen=True):
         float, Doc("The rate limit on each node. 0 means that the token has no limit of its own.")
     ]
     documents_only: Annotated[bool, Doc("Whether the token can run only trusted GraphQL documents.")]
+    deploys: Annotated[bool, Doc("Whether the token has the permission `code:deploy`, whatever its role.")]
     suspended: Annotated[bool, Doc("The token is rejected until an admin reactivates it.")]
 
 
@@ -50,6 +51,7 @@ class NewApiToken(TokenResponse, frozen=True):
     """A new API token with its secret."""
 
     text: Annotated[str, Doc("The token. It is returned only in this response.")]
+    notes: Annotated[Sequence[str], Doc("Warnings about what the token can reach.")] = ()
 
 
 @schema_name("Quota")

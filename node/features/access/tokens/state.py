@@ -55,7 +55,7 @@ class CreateApiToken(Command, frozen=True, tag=100):
         return context.state.access.create(self.token, context.now, context.state.limits.access)
 
     def audit_description(self) -> AuditDescription:
-        only = ", documents only" if self.token.documents_only else ""
+        only = ", documents only" * self.token.documents_only + ", deploys code" * self.token.deploys
         return AuditDescription(
             "createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}{only}"
         )

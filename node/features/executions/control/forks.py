@@ -38,6 +38,7 @@ from node.coordinator.interface.registry import (
     check_analytics_access,
     check_feature_levels,
     check_no_mistakes,
+    check_packages_usable,
 )
 from node.coordinator.interface.rules import build_fork, handler_refusal, uncombined_inputs
 from node.coordinator.interface.state import (
@@ -334,6 +335,7 @@ async def _target(
         compiled = await coordinator.definition_cache.compiled(operation.workflow)
         if compiled.plan != origin.plan:
             check_no_mistakes(state, tenant, compiled)
+            check_packages_usable(state, tenant, compiled)
         request = StartRequest(
             execution_id=operation.id, workflow=operation.workflow, tenant=tenant, by=caller
         )

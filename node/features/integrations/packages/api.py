@@ -29,6 +29,7 @@ from node.coordinator.interface.audit import CLUSTER
 from node.disk import sha256_of
 from node.errors import Conflict, NotFound, TooLarge
 from node.features.integrations.packages.background import PackageService
+from node.features.integrations.packages.deploy_scope import DeployScope
 from node.features.integrations.packages.queries import (
     GetPackageDependents,
     GetPackageStatus,
@@ -117,7 +118,7 @@ async def get_package(call: Call) -> PackageResponse:
 @Route(
     "POST /v1/packages",
     "addPackage",
-    Permission.CLUSTER_ADMIN,
+    Permission.DEPLOY,
     statuses=(200, 201),
     problems=CREATE_PROBLEMS,
     is_node_local=True,
@@ -125,7 +126,8 @@ async def get_package(call: Call) -> PackageResponse:
 async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse]:
     """Add a package from uploaded wheels, test-load it, and distribute it to every node.
 
-    For an existing version, this adds wheels for further kinds of machine.
+    For an existing version, this adds wheels for further kinds of machine. Integrations, and the code of other
+    tenants, need `cluster:admin`.
     """
     from node.features.integrations.packages.installation import install_package
 
@@ -139,7 +141,7 @@ async def add_package(call: Call, body: PackageBody) -> Response[PackageResponse
 @Route(
     "DELETE /v1/packages/{name}",
     "removePackage",
-    Permission.CLUSTER_ADMIN,
+    Permission.DEPLOY,
     problems=(400, 404, 409, 429, 503, 507),
     row="packages name",
 )
@@ -152,14 +154,13 @@ async def remove_package(
     pins = await _matching_pins(call)
     if len(pins) > 1:
         raise Conflict(f"several versions are installed; specify one: {', '.join(pins[:10])}")
+    await (await DeployScope.of(call)).check_package(pins[0].partition("==")[0])
     await release_in_other_partitions(call.node.service(PackageService).node, pins[0], drop_versions)
     await call.call_leader(RemovePackageMutation(pins[0], drop_versions))
     await call.server.routing.update_shared_data(with_payloads=True)
 
 
-@Route(
-    "GET /v1/machines", "listMachines", Permission.CLUSTER_ADMIN, problems=(400, 409, 503), is_dry_run=True
-)
+@Route("GET /v1/machines", "listMachines", Permission.DEPLOY, problems=(400, 409, 503), is_dry_run=True)
 async def list_machines(call: Call) -> Machines:
     """List the Python versions and platforms in the cluster, with the wheel tags that each accepts."""
     call.query()
@@ -172,7 +173,7 @@ async def list_machines(call: Call) -> Machines:
 @Route(
     "PUT /v1/wheels/{file}",
     "putWheel",
-    Permission.CLUSTER_ADMIN,
+    Permission.DEPLOY,
     statuses=(201,),
     any_body=True,
     problems=CREATE_PROBLEMS,

@@ -17,9 +17,10 @@ from msgspec.structs import replace
 from node.coordinator.interface.resources import StoredPackage, Wheel
 from node.coordinator.interface.scheduling import is_python
 from node.coordinator.interface.tables import encode
-from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
+from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
 from node.feature_levels import LEVEL_0_23
 from node.features.integrations.packages.added_wheels import new_wheels
+from node.features.integrations.packages.deploy_scope import DeployScope
 from node.features.integrations.packages.folders import PackageNotUnpacked
 from node.features.integrations.packages.machines import ClusterMachines, own_machine
 from node.features.integrations.packages.queries import AddPackageMutation
@@ -50,13 +51,15 @@ unpacked_files_max: Final = 200_000
 async def install_package(call: Call, service: PackageService, body: PackageBody) -> tuple[str, bool]:
     """Add a package to the cluster and return (its pin, whether the version is new).
 
-    Raises `RequestInvalid`, `TooLarge`, `Conflict`, `StorageFull` or `Unavailable`.
+    Raises `RequestInvalid`, `Forbidden`, `TooLarge`, `Conflict`, `StorageFull` or `Unavailable`.
     """
-    read = await _read_uploads(service, body.wheels)
+    read, scope = await _read_uploads(service, body.wheels), await DeployScope.of(call)
     if body.name and "==" in body.name:
+        await scope.check_package(body.name.partition("==")[0])
         await _add_wheels(call, service, body.name, [each.wheel for each in read])
         return body.name, False
     own = find_package_wheel(read, body.name)
+    await scope.check_package(own.name)
     await service.node.catalog.refresh()
     existing = service.node.catalog.rows.get(f"{own.name}=={own.version}")
     wheels = await asyncio.to_thread(
@@ -70,17 +73,24 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
     here = await asyncio.to_thread(_for_this_node, own, wheels)
     try:
         with service.folders.reserved(service.folders.path_of(here)):
-            described = existing.described if existing else await _load_and_describe(service, here)
+            tenant = "" if scope.is_admin else call.caller.tenant
+            described = existing.described if existing else await _load_and_describe(service, here, tenant)
+            scope.check_contents(described)
             _check_names(described, () if existing else call.node.step_types())
             if described.workflows:
                 call.check_level(LEVEL_0_23, "workflow functions")
             row = StoredPackage(
-                described, wheels, hashlib.sha256(encode(wheels)).hexdigest(), 0.0, call.caller.subject
+                described,
+                wheels,
+                hashlib.sha256(encode(wheels)).hexdigest(),
+                added_by=call.caller.subject,
+                tenant=scope.tenant_of(own.name),
+                is_private=scope.is_one_tenant,
             )
             _check_size(row)
             await call.call_leader(AddPackageMutation(row, existing.revision if existing else ""))
             await service.node.catalog.refresh()
-    except (RequestInvalid, Conflict, TooLarge):
+    except (RequestInvalid, Forbidden, Conflict, TooLarge):
         with contextlib.suppress(ThaiyyalError):
             await service.environments.sync()  # removes the environment of the test load
         raise
@@ -198,11 +208,13 @@ async def _read_uploads(service: PackageService, uploaded: Sequence[WheelSent]) 
     return read
 
 
-async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -> PackageDescription:
+async def _load_and_describe(
+    service: PackageService, wheels: Sequence[Wheel], tenant: str
+) -> PackageDescription:
     name, version = wheels[0].name, wheels[0].version
     try:
         described = await service.node.hosts.describe(
-            await service.folders.ensure_unpacked(wheels), name, version
+            await service.folders.ensure_unpacked(wheels), name, version, tenant
         )
     except (HostFailed, PackageNotUnpacked) as error:
         text = f"{name}=={version} was not added, because it failed to load on {service.node.node_id}"

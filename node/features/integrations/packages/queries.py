@@ -28,6 +28,7 @@ from node.features.integrations.packages.state import (
     versions_with,
 )
 from node.sites import site_of
+from node.tenants import name_of
 
 if TYPE_CHECKING:
     from node.coordinator.interface.leader import Coordinator
@@ -106,6 +107,24 @@ class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
         return PackageDependents(
             named, total, any(self.pin in decode_control(each).packages for each in controls)
         )
+
+
+class GetTenantsUsing(Query[list[str]], frozen=True, tag=5):
+    """Returns the tenants whose workflows or live executions use any of these packages. Since feature level 21."""
+
+    method = "engine.packages"
+    allowed_callers = "any node"
+    is_cross_region = True
+    pins: list[str]
+
+    async def execute(self, leader: Coordinator) -> list[str]:
+        stored, pins = leader.state, set(self.pins)
+        plans = {plan for plan, each in stored.definitions.items() if not pins.isdisjoint(each.plan.packages)}
+        live = stored.executions.representatives(lambda group: group.plan in plans)
+        keys = (
+            key for key, row in stored.workflows.items() if any(each.plan in plans for each in row.versions)
+        )
+        return sorted({x.tenant for x, _ in live if x.plan in plans} | {name_of(key)[0] for key in keys})
 
 
 class AddPackageMutation(Mutation[None], frozen=True, tag=330):

@@ -108,6 +108,7 @@ class PackageResponse(Struct, frozen=True):
     summary: str
     added_by: str
     newest: bool
+    usable: Annotated[bool, Doc("False if another tenant has deployed this code for itself.")]
     added_at: Timestamp
     bytes: Count
     steps: list[str]
@@ -131,6 +132,7 @@ class PackageResponse(Struct, frozen=True):
             package,
             added_by=row.added_by,
             newest=installed.versions(package.name)[0].pin == package.pin,
+            usable=row.is_usable_by(caller.tenant),
             added_at=row.added_at,
             bytes=sum(each.size for each in row.wheels),
             nodes=nodes,

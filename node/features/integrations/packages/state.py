@@ -95,7 +95,9 @@ class AddPackage(Command, frozen=True, tag=330):
     def _check_names(self, state: State) -> None:
         new = self.row.described
         for pin in sorted(state.packages):
-            other = state.packages[pin].described
+            other, tenant = state.packages[pin].described, state.packages[pin].tenant
+            if self.row.is_private and other.name == new.name and tenant not in ("", self.row.tenant):
+                raise Refusal("conflict", f"another tenant has just deployed {new.name}: rename yours")
             for kind in KINDS if other.name != new.name else ():
                 if both := shared_names(new, kind) & shared_names(other, kind):
                     text = f"the {_KIND_LABELS[kind]} {min(both)} belongs to {pin}"

@@ -11,6 +11,7 @@ import { Count, Table } from "../../components/Table"
 import { TextArea } from "../../components/fields/TextArea"
 import { updateQueryParams } from "../../route"
 import { nameOf, usePermission } from "../../session"
+import { DeployWarnings } from "./DeployWarnings"
 import { type Grant, ROLE_OPTIONS } from "./permissions"
 import { Suspended } from "./Suspended"
 
@@ -124,6 +125,7 @@ export function GrantDialog({ onClose }: { onClose: () => void }) {
   const [length, setLength] = useState(DURATION_OPTIONS[1][0])
   const [workflows, setWorkflows] = useState("")
   const [reason, setReason] = useState("")
+  const [notes, setNotes] = useState<string[]>([])
   const createGrant = async () => {
     const created = await post<Grant>("/v1/access/grants", {
       role,
@@ -132,11 +134,24 @@ export function GrantDialog({ onClose }: { onClose: () => void }) {
       workflows: workflows.split(/[\s,]+/).filter(Boolean),
       ...(who.trim() ? { who: who.trim() } : {}),
     })
+    if (created.notes?.length) setNotes(created.notes)
+    else onClose()
     return `Granted the ${created.role} role to ${created.who} for ${DURATION_OPTIONS.find(([value]) => value === length)![1]}`
   }
+  if (notes.length)
+    return (
+      <Dialog title="Role granted" onClose={onClose}>
+        <DeployWarnings notes={notes} />
+        <footer>
+          <button className="primary" onClick={onClose}>
+            Done
+          </button>
+        </footer>
+      </Dialog>
+    )
   return (
     <Dialog title={isManager ? "Grant a temporary role" : "Request a temporary role"} onClose={onClose}>
-      <Form work={createGrant} onDone={onClose}>
+      <Form work={createGrant} onDone={() => {}}>
         {!isManager && <p>An admin must approve your request. The role expires automatically.</p>}
         {isManager && (
           <TextField

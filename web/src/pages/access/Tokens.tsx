@@ -4,13 +4,14 @@ import { useState } from "react"
 import { apiPath, send } from "../../api"
 import { ago, formatUtcTime, formatTime, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { makeToken, useResubmittedBody } from "../../components/tokenRequests"
+import { requestToken, useResubmittedBody } from "../../components/tokenRequests"
 import { CopyButton, Dialog, Empty, ProblemNote } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { Count, Table } from "../../components/Table"
 import { updateQueryParams } from "../../route"
-import { nameOf, useSession } from "../../session"
+import { nameOf, usePermission, useSession } from "../../session"
+import { DeployWarnings } from "./DeployWarnings"
 import { type Role, ROLE_OPTIONS } from "./permissions"
 import { Suspended } from "./Suspended"
 
@@ -24,6 +25,7 @@ interface Token {
   expires_at: string
   used_at: string | null
   documents_only?: boolean
+  deploys?: boolean
   suspended?: boolean
 }
 
@@ -81,6 +83,7 @@ export function Tokens({ onCreate }: { onCreate: () => void }) {
             </span>
             <span role="gridcell" className="role">
               {token.role} {token.documents_only && <small title={DOCUMENTS_ONLY}>documents only</small>}
+              {token.deploys && <small>deploys code</small>}
             </span>
             <span role="gridcell">{token.tenant === "*" ? "all" : token.tenant}</span>
             <span role="gridcell" title={`${token.created_by}, ${formatUtcTime(token.created_at)}`}>
@@ -143,23 +146,30 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
     tenant: string
     ttl_s: number
     documents_only?: true
+    deploys?: true
   }>()
   const [name, setName] = useState(previousRequest?.name ?? "")
   const [role, setRole] = useState(previousRequest?.role ?? "viewer")
   const [tenant, setTenant] = useState(previousRequest?.tenant ?? who.tenant)
   const [ttl, setTtl] = useState(`${previousRequest?.ttl_s ?? TTLS[2][0]}`)
   const [isDocumentsOnly, setDocumentsOnly] = useState(!!previousRequest?.documents_only)
+  const isClusterAdmin = usePermission("cluster:admin")
+  const [deploys, setDeploys] = useState(!!previousRequest?.deploys)
   const [text, setText] = useState<string>()
+  const [notes, setNotes] = useState<string[]>([])
   const create = async () => {
-    // older nodes reject `documents_only`
+    // older nodes reject `documents_only` and `deploys`
     const body = {
       name: name.trim(),
       role,
       tenant,
       ttl_s: Number(ttl),
       documents_only: isDocumentsOnly || undefined,
+      deploys: deploys || undefined,
     }
-    setText(await makeToken("/v1/access/tokens", body))
+    const created = await requestToken("/v1/access/tokens", body)
+    setNotes(created.notes ?? [])
+    setText(created.text)
     return "Token created"
   }
   return (
@@ -168,6 +178,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
         <>
           <p>Copy the token for {name.trim()} now. You will not be able to see it again.</p>
           <pre className="command">{text}</pre>
+          <DeployWarnings notes={notes} />
           <footer>
             <CopyButton text={text} label="Copy token" />
           </footer>
@@ -203,6 +214,14 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
             onChange={setDocumentsOnly}
             hint={DOCUMENTS_ONLY}
           />
+          {isClusterAdmin && (
+            <CheckField
+              label="Deploy Python code"
+              value={deploys}
+              onChange={setDeploys}
+              hint="Without the sandbox, that code can read other tenants' data and the nodes' keys."
+            />
+          )}
           <footer>
             <button className="primary">Create token</button>
           </footer>

@@ -32,6 +32,7 @@ export const PERMISSIONS: [Exclude<Permission, "look">, string, ResourceKind[]][
   ["cluster:read", "View nodes and queues", ["queue"]],
   ["cluster:operate", "Pause queues and drain nodes", ["queue"]],
   ["cluster:admin", "Add nodes and administer the cluster", []],
+  ["code:deploy", "Deploy Python code", []],
 ]
 
 export interface Grant {
@@ -44,6 +45,7 @@ export interface Grant {
   made_at: string
   made_by: string
   rules?: string[]
+  notes?: string[]
   used_at?: string | null
   suspended?: boolean
 }
