@@ -423,7 +423,7 @@ class RunnerRuntime:
             if self._io is not None or not attempt.has_started_write:
                 return
             # The result of a write must not be lost if the next task crashes.
-            is_saved = self._page.save_result(encode_frame(FromResults([result])))
+            is_saved = not self._queue.empty() and self._page.save_result(encode_frame(FromResults([result])))
         if not is_saved:
             self._send_batch()
 
