@@ -36,6 +36,7 @@ from node.language.messages import (
 from node.language.mocks.provided_results import GIVEN
 from node.language.packages.segments import SegmentRules
 from node.language.policies.node_labels import with_labels
+from node.language.policies.policy import item_keys_in
 from node.language.steps.base import Settings, Step, StepType
 from node.language.v2 import plan as level2
 from node.language.v2.expressions.templates import StepData
@@ -113,6 +114,14 @@ class Plan:
     def code_step(self) -> int | None:
         """Return the step that runs a workflow function, or None for a graph workflow."""
         return next((step.index for step in self.steps if is_code_step(step.step, self.level)), None)
+
+    @cached_property
+    def item_keys(self) -> Mapping[int | None, list[str]]:
+        """Return the expressions of the policy keys that the steps of each loop body compute from its items."""
+        found: dict[int | None, set[str]] = {}
+        for segment in self.segments:
+            found.setdefault(segment.scope, set()).update(item_keys_in(segment.policy).values())
+        return {body: sorted(texts) for body, texts in found.items()}
 
     @cached_property
     def written_data(self) -> Mapping[str, Mapping[str, Any]]:

@@ -253,9 +253,7 @@ def _with_item_keys(
     result: SegmentResult, spawn: Spawn, plan: Plan, task: Task, tenant: str
 ) -> SegmentResult:
     """Add the policy keys that the steps in the loop's body compute from its items. A bad key fails the loop."""
-    body = plan.segments[task.segment].body
-    policies = [segment.policy for segment in plan.segments if segment.scope == body]
-    expressions = sorted({text for policy in policies for text in item_keys_in(policy).values()})
+    expressions = plan.item_keys.get(plan.segments[task.segment].body)
     if not expressions:
         return result
     try:

@@ -1,10 +1,13 @@
 """The run rule of workflow functions: calls, cancellation, signals, compensations, restarts and retries."""
 
+from unittest.mock import patch
+
 import msgspec
 import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.language.runtime import executor
 from tests.support.rigs.code_rig import CodeDriver
 from tests.support.rigs.saga_rig import ROOT
 from thaiyyal.workflows.call_sites import call_sites_of
@@ -452,3 +455,15 @@ def test_a_malformed_turn_fails_only_its_execution(load, fields):
     d.begin()
     d.turns.discard_idle(0)
     assert (d.root.status, d.root.error.code) == ("failed", "result_invalid")
+
+
+def test_the_inputs_are_decoded_only_by_the_tasks_that_read_them(drive):
+    d = drive("""
+        @workflow
+        async def main(ctx, rows: list):
+            return [await ctx.call(read, row) for row in rows]
+    """)
+    with patch.object(executor, "bind_inputs", wraps=executor.bind_inputs) as bind_inputs:
+        d.begin(rows=["a", "b", "c"])
+        assert d.result() == ["a", "b", "c"]
+    assert bind_inputs.call_count == (4 if d.replays else 1)

@@ -115,7 +115,7 @@ def act(d, rng, may_fail, *, is_early=False):
 
 
 def report_early(d, rng, may_fail, key):
-    """Report a call with an early turn. Other things happen before each commit, and the turn may be lost or repeated."""
+    """Report a call with an early turn. Other things happen before each commit, and turns get lost or repeated."""
     result, *turn = d.run_early(key)
 
     def meanwhile():

@@ -108,7 +108,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
 class EarlyTurn(_AttemptCommand, frozen=True, tag=695, gc=False):
     """Apply a turn that ran before the result of `call` was committed.
 
-    It is ignored unless that result is the function's next event, and its turn is due. A recording stores it as `Completed`.
+    It is ignored unless that result is the function's next event. A recording stores it as `Completed`.
     """
 
     feature_level = LEVEL_0_24
