@@ -23,6 +23,7 @@ from node.feature_levels import EXTENDED_VALUES_LEVEL, LONG_LOOPS_LEVEL
 if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
 
+import _thread
 import asyncio
 import dataclasses
 import os
@@ -90,7 +91,6 @@ from node.worker.runtime.access_monitor import MonitoredEventLoop, install_acces
 from node.worker.runtime.analytics_client import run_analytics_query
 from node.worker.runtime.attempts import (
     IO_THREAD,
-    AttemptStream,
     RunnerOutbox,
     RunningAttempt,
     capture_logging,
@@ -105,7 +105,7 @@ from node.worker.runtime.zombie_reaper import RunnerZombieReaper
 from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SAVED_BYTES, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
 from thaiyyal.contract.log_lines import printable
-from thaiyyal.host.limits import close_all_but, confine, die_with_parent, hand_out_sockets
+from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 from thaiyyal.host.loading import path_for_other_user, reserves_addresses
 
 if TYPE_CHECKING:
@@ -131,7 +131,6 @@ class RunnerRuntime:
         self,
         settings: RunnerSettings,
         outbox: RunnerOutbox,
-        page: SharedPage,
         segments: SegmentExecutor,
         reaper: RunnerZombieReaper,
         package: PackageCode | None,
@@ -142,7 +141,6 @@ class RunnerRuntime:
         self._settings = settings
         self._reaper = reaper
         self._outbox = outbox
-        self._page, self._words = page, page.words
         self._segments = segments
         self._plans: dict[bytes, LoadedPlan] = {}  # owned by the reader thread
         self._encryptors: dict[str, TenantEncryptor] = {}  # by tenant; owned by the reader thread
@@ -160,7 +158,7 @@ class RunnerRuntime:
         self._io: IoTasks | None = None
         self._background = BackgroundLoop()
         self._background.new_event_loop = self._new_event_loop
-        self._streams: tuple[AttemptStream, ...] = ()
+        self._streams = capture_output(outbox, settings.log_line_bytes_max)
         outbox.call_connection = lambda step, request: asyncio.run_coroutine_threadsafe(
             run_call(segments.services, call_through_node, step, request), self._background.running_loop()
         )
@@ -174,12 +172,14 @@ class RunnerRuntime:
         self._reaper.defer_to_loop(loop)
         return loop
 
-    def serve(self, inbox: socket.socket, splitter: FrameSplitter, first: list[bytes]) -> NoReturn:
+    def serve(
+        self, inbox: socket.socket, page: SharedPage, splitter: FrameSplitter, first: list[bytes]
+    ) -> NoReturn:
         """Start the reader and run tasks until the process is ended."""
-        self._streams = capture_output(self._outbox, self._settings.log_line_bytes_max)
+        self._page, self._words = page, page.words
         if self._package is not None and self._package.host is not None:
             self._become_io_runner()
-        threading.Thread(target=self._read, args=(inbox, splitter, first), name="reader", daemon=True).start()
+        _thread.start_new_thread(self._read, (inbox, splitter, first))  # A `Thread` would copy more pages.
         io = self._run_cpu_tasks()
         threading.current_thread().name = IO_THREAD
         try:
@@ -632,24 +632,21 @@ def main() -> None:
     )
     types_of = step_types_of if package is None else package.step_types_of
     segments = SegmentExecutor(services, RunnerPayloads(Path(payload_dir)) if payload_dir else None, types_of)
+    # Do as much as possible before a fork, which must copy each page that it uses.
+    runner = RunnerRuntime(settings, outbox, segments, reaper, package, transform_type)
+    ready = FromReady(sorted(step_types))
+    for each in (inbox, outbox_socket):
+        each.set_inheritable(False)
     gc.freeze()
     if is_template:
         outbox.send(FromReady([], is_template=True))
-        template_pid = os.getpid()
-        forked = serve_forks(
-            inbox, outbox, lambda body: segments.preload(msgspec.msgpack.decode(body, type=ToPlan))
+        own = inbox.fileno(), outbox_socket.fileno(), 1, 2, page_descriptor
+        serve_forks(
+            inbox, outbox, own, lambda body: segments.preload(msgspec.msgpack.decode(body, type=ToPlan))
         )
-        die_with_parent(template_pid)
-        inbox.close()
-        outbox_socket.close()
-        os.close(page_descriptor)
-        inbox, outbox_socket = socket.socket(fileno=forked.inbox), socket.socket(fileno=forked.outbox)
-        outbox, page_descriptor = RunnerOutbox(outbox_socket), forked.page
-    for each in (inbox, outbox_socket):
-        each.set_inheritable(False)
     page = SharedPage(page_descriptor)
     os.close(page_descriptor)
-    outbox.send(FromReady(sorted(step_types)))
+    outbox.send(ready)
     if settings.is_sandboxed:  # The runner is unassigned until this point.
         setup, further = receive_first(inbox, splitter, ToSandboxSetup)
         settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
@@ -658,8 +655,8 @@ def main() -> None:
         hand_out_sockets(settings.handoff_fd, setup.ports)
         if package is None:  # The network connections of a package outlive its attempts.
             install_source_tags(setup.ports)
-    runner = RunnerRuntime(settings, outbox, page, segments, reaper, package, transform_type)
-    runner.serve(inbox, splitter, further)
+        runner = RunnerRuntime(settings, outbox, segments, reaper, package, transform_type)
+    runner.serve(inbox, page, splitter, further)
 
 
 def receive_first(inbox: socket.socket, splitter: FrameSplitter, kind: type[_T]) -> tuple[_T, list[bytes]]:

@@ -14,6 +14,7 @@ from typing import Final
 RESOLVER: Final = ("127.0.0.1", 53)
 EVERY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the sandbox has only a loopback interface
 
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _QUEUED_MAX: Final = 1024  # the listen backlog of each port
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_DUMPABLE: Final = 4
@@ -88,7 +89,7 @@ def hand_out_sockets(handoff_fd: int, ports: Sequence[int]) -> None:
 
 
 def _prctl(option: int, value: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0) != 0:
+    if _LIBC.prctl(option, value, 0, 0, 0) != 0:
         code = ctypes.get_errno()
         raise OSError(code, f"prctl({option}): {os.strerror(code)}")
 

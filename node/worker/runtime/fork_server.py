@@ -16,22 +16,15 @@ import signal
 import socket
 import sys
 import warnings
-from collections.abc import Callable, Set
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence, Set
+from typing import Final
 
 from node.worker.messages import FromForked, FromReaped
 from node.worker.runtime.attempts import RunnerOutbox
+from thaiyyal.host.limits import die_with_parent
 
 _POOL_BYTES: Final = 16_384  # Python allocates small objects of one size from pools of this size.
 _FILLER: Final[list[object]] = []
-
-
-class ForkedRunner(NamedTuple):
-    """The descriptors of a new runner."""
-
-    inbox: int
-    outbox: int
-    page: int
 
 
 def open_descriptors() -> set[int]:
@@ -73,10 +66,13 @@ def _is_own_generator(found: object) -> bool:
     )
 
 
-def serve_forks(inbox: socket.socket, outbox: RunnerOutbox, preload: Callable[[bytes], None]) -> ForkedRunner:
-    """Serve the node's requests until it is gone. Only forks return from this function."""
-    for stream in (sys.stdout, sys.stderr):
+def serve_forks(
+    inbox: socket.socket, outbox: RunnerOutbox, own: Sequence[int], preload: Callable[[bytes], None]
+) -> None:
+    """Serve the node's requests until it is gone. Only forks return, with their descriptors in place of `own`."""
+    for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
         stream.flush()
+    template_pid = os.getpid()
     while True:
         request, descriptors, _, _ = socket.recv_fds(inbox, 4, 6)
         if not request:
@@ -92,12 +88,19 @@ def serve_forks(inbox: socket.socket, outbox: RunnerOutbox, preload: Callable[[b
                 _fill_free_blocks()
         try:
             if not (pid := os.fork()):
-                return _detach(descriptors)
+                break
         except OSError:
             pid = 0
         for descriptor in descriptors:
             os.close(descriptor)
         outbox.send(FromForked(pid))
+    os.setsid()
+    die_with_parent(template_pid)
+    for descriptor, number in zip(descriptors, own, strict=True):
+        os.dup2(descriptor, number, inheritable=number <= 2)
+        os.close(descriptor)
+    if (numpy_random := sys.modules.get("numpy.random")) is not None:
+        numpy_random.seed()
 
 
 def _fill_free_blocks() -> None:
@@ -113,14 +116,3 @@ def _fill_free_blocks() -> None:
             if len({id(each) // _POOL_BYTES for each in new}) <= 2:
                 break
     gc.freeze()
-
-
-def _detach(descriptors: list[int]) -> ForkedRunner:
-    os.setsid()
-    inbox, outbox, stdout, stderr, page = descriptors
-    for descriptor, standard in ((stdout, 1), (stderr, 2)):
-        os.dup2(descriptor, standard)
-        os.close(descriptor)
-    if (numpy_random := sys.modules.get("numpy.random")) is not None:
-        numpy_random.seed()
-    return ForkedRunner(inbox, outbox, page)
