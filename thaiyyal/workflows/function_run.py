@@ -60,10 +60,6 @@ class _OpenCall:
 class FunctionRun:
     """A workflow function with its event loop. `request` is that of a turn without a session (turns.py)."""
 
-    is_over = False
-    printed: dict[str, str] | None = None
-    """A host sends `print` output to the run through this attribute, `is_over` and `report_log`."""
-
     def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any], rules: str) -> None:
         self.declared: Final = declared
         self.sites: Final = call_sites_of(declared)

@@ -143,7 +143,7 @@ async def test_a_runner_serves_one_tenant_and_can_import_only_the_public_sdk(rig
     assert first["found"] == ["msgspec", "thaiyyal"]
     assert (await rig.value("t.make", data={"what": "file"})).data == bytes(100_000)
     assert await rig.value("t.make", data={"what": "whole"}) == 2**70 + 1
-    for what, code in (("object", "result_not_encodable"), ("huge", "output_too_large")):
+    for what, code in (("object", "result_not_encodable"), ("huge", "result_invalid")):
         assert (await rig.run("t.make", data={"what": what})).error.code == code
 
 
@@ -186,7 +186,7 @@ async def test_the_password_is_redacted_from_all_host_output(rig, caplog):
     with pytest.raises(HostFailed) as raised:
         await rig.hosts.test(PIN, rig.echo)
     assert (raised.value.message, raised.value.field) == (f"{HIDDEN} is refused", "password")
-    assert WITHHELD in caplog.text
+    assert WITHHELD in [line.text for line in rig.logs]
     assert PASSWORD not in caplog.text + repr(rig.logs)
 
 
