@@ -32,6 +32,9 @@ class ReplayAttempt:
     async def await_answer(self, step: str, what: str, thing: str) -> Any:
         return self.ask(step, what, thing)
 
+    def call_connection(self, step: str, request: bytes) -> Any:
+        return self.ask(step, "connection", "call")
+
     async def await_secret(self, step: str, name: str) -> Any:
         return self.secret(step, name)
 

@@ -60,7 +60,7 @@ async def serve_call(
         failure = error.message, error.code, error.retryable, error.retry_after_s
     except StepFailed as error:
         failure = error.text, error.code, error.retryable, 0
-    handle = operation and operation.handle
+    handle = None if operation is None else operation.handle
     if handle is not None:
         handle.report_endpoints(hosts.access_broker, session)
     return [result, failure, meters, [host for host, _ in handle.reached] if handle else []]
