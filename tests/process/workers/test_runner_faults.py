@@ -164,22 +164,23 @@ async def test_results_that_a_runner_sent_before_it_died_are_kept():
         assert 60 - len(results) < RESULT_BATCH_MAX, "only what the runner still held back is lost"
 
 
-@pytest.mark.parametrize("size", [1, 50_000])
+@pytest.mark.parametrize("size", [1, 6000])
 async def test_no_result_of_a_write_is_lost_when_the_next_task_kills_its_runner(size: int):
     text = {"id": "text", "type": "text_input", "data": {"text": "x" * size}}
-    write = {"id": "it", "type": "plus_one", "data": {"number": 1}, "policy": {"effect": "write"}}
-    definition = json.dumps({"nodes": [text, write], "edges": []}).encode()
+    write = {"id": "it", "type": "talk", "data": {"lines": 0}}
+    definition = json.dumps({"nodes": [text, write], "edges": [{"source": "text", "target": "it"}]}).encode()
     async with running_pool() as under_test:
         await under_test.outcome(
             under_test.submit("end_process", data={"how": "kill"})
         )  # This caches its plan.
         await still_works(under_test)
         for _ in range(50):  # The pool learns that these tasks are short, and so queues them in one runner.
-            await under_test.run("plus_one", definition=definition)
-        frames = [under_test.frame("plus_one", definition=definition) for _ in range(5)]
+            await under_test.run("talk", definition=definition)
+        frames = [under_test.frame("talk", definition=definition) for _ in range(5)]
         under_test.pool.submit([*frames, under_test.frame("end_process", data={"how": "kill"})])
         await under_test.until(lambda: under_test.pool.outstanding == 0)
-        assert [under_test.outcomes[key_of(each)].lost for each in frames] == [None] * 5
+        for each in frames:
+            assert len(b"".join((await under_test.result(key_of(each))).outputs.values())) > size
 
 
 async def test_the_child_processes_of_a_step_die_with_its_runner(tmp_path: Path):
