@@ -20,6 +20,7 @@ import threading
 import traceback
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -268,6 +269,8 @@ def step_function(declared: UserStepType, module_context: ModuleContext) -> Call
     """Return the `StepType.run` of a registered function. It takes the step's open connection as a fifth argument."""
     uses_connection = existing_connection_of(declared.function) is not None
     takes_context, origin = declared.takes_context or uses_connection, f"step type {declared.name}"
+    with suppress(Exception):  # This fills a cache, which forks then share. A call reports any error.
+        with_fresh_defaults(declared.function, {})
     is_plain = not any(
         needs_conversion(hint) for name, hint in hints_of(declared.function).items() if name != "return"
     )

@@ -95,7 +95,9 @@ class SegmentExecutor:
 
     def preload(self, plan: ToPlan) -> None:
         """Compile a plan in a template, so that its forks share it. Raises `DefinitionInvalid`."""
-        self._preloaded.append((plan, self.load(plan.plan_hash, plan.definition, plan.packages)))
+        loaded = self.load(plan.plan_hash, plan.definition, plan.packages)
+        _ = loaded.plan.code_step, loaded.plan.python_calls, loaded.plan.has_handlers  # These are cached.
+        self._preloaded.append((plan, loaded))
 
     def load(
         self, plan_hash: bytes, definition: bytes, packages: Iterable[PackageDescription] = ()
