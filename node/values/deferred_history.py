@@ -34,9 +34,8 @@ class DeferredHistory:
     """
 
     def __init__(self, turn_input: bytes, load: Callable[[bytes], bytes]) -> None:
-        self._load = partial(
-            copy_context().run, load
-        )  # A function has other context variables than its task.
+        context = copy_context()  # A function has other context variables than its task.
+        self._load: Callable[[bytes], bytes] = lambda value: context.run(load, value)
         self._stored: dict[str, bytes] = {}
         parts = items_of(turn_input) or []
         parts[_CALLS] = self._defer(parts[_CALLS], _ARGUMENTS, lambda key: {"item": key})

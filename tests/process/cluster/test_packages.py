@@ -114,7 +114,7 @@ def test_a_tenant_sees_packages_but_not_their_wheels_nor_who_else_needs_them(vot
         seen = client.packages.get("Shared==1.0")
         assert (seen.steps, seen.needed_total, seen.nodes[0].node) == (["shared.say"], 0, "#1")
         for change in (lambda: client.packages.add([wheel]), lambda: client.packages.remove("shared")):
-            with pytest.raises(ApiError, match="cluster:admin"):
+            with pytest.raises(ApiError, match="code:deploy"):
                 change()
     stored = voter.request("PUT", f"/v1/wheels/{wheel.name}", "bytes")
     with pytest.raises(HTTPError, match="404"):

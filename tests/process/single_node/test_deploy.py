@@ -214,11 +214,11 @@ def test_an_error_has_its_file_and_line_and_nothing_is_changed(
         assert (done.returncode, place.strip() in done.stdout) == (1, True), done.stdout
 
 
-def test_only_an_admin_adds_code_but_an_author_registers_code_that_is_there(node: EmbeddedNode) -> None:
+def test_an_author_cannot_add_code_but_registers_code_that_is_there(node: EmbeddedNode) -> None:
     author = as_author(node.new_tenant())
     write({"a.py": notifier("a")})
     done = author.cli("deploy", "a.py")
-    assert (done.returncode, "cluster:admin" in done.stderr, "ask an admin" in done.stderr) == (4, True, True)
+    assert (done.returncode, "code:deploy" in done.stderr, "--deploy" in done.stderr) == (4, True, True)
     ok(node.cli("deploy", "a.py"))
     assert (run(author, "deploy", "a.py"), result(author, "a")) == ({"a": "live"}, 1)
 

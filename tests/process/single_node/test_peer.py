@@ -138,7 +138,7 @@ async def test_the_founder_of_a_cluster_gives_out_one_admin_token(tmp_path: Path
             if token is not None:
                 host, port = peer.address
                 async with Client(f"{host}:{port}", token=token) as client:
-                    assert (await client.access.whoami())["permissions"][-1] == "cluster:admin"
+                    assert "cluster:admin" in (await client.access.whoami())["permissions"]
                 assert await peer.first_token() is None
         finally:
             await peer.stop()

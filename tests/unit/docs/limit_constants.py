@@ -465,7 +465,8 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "parts_max": "Values in one response; further collections show only their type",
         },
         "node.api.shared.function_replays": {
-            "replays_max": "Functions that the leader replays at once; others wait"
+            "replays_max": "Functions that the leader replays at once; others wait",
+            "replayed_bytes_max": "Inputs and history of a function that is inspected, forked or migrated",
         },
     },
     "past_states": {
