@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import click
 import msgspec
@@ -27,7 +27,7 @@ from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.connections.authorizer import EgressAuthorizer
 from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
 from node.worker.hosts.manager import HostManager
-from node.worker.messages import BrokerRequestKind, LogLine, TaskFrame, TaskKey, TaskOutcome
+from node.worker.messages import BrokerRequestKind, Effect, LogLine, TaskFrame, TaskKey, TaskOutcome
 from node.worker.pool import WorkerPool
 from node.worker.settings import WorkerSettings, slots_auto
 from thaiyyal.host.wire import body_bytes_max
@@ -97,7 +97,11 @@ class LocalWorkers:
         key = task.execution_id, task.segment, task.path, task.attempt
         ended = self._outcomes[key] = asyncio.get_running_loop().create_future()
         self._pool.submit(
-            [TaskFrame(msgspec.structs.replace(task, plan_hash=self._plan.hash), segment.effect)]
+            [
+                TaskFrame(
+                    msgspec.structs.replace(task, plan_hash=self._plan.hash), cast(Effect, segment.effect)
+                )
+            ]
         )
         try:
             outcome = await asyncio.shield(ended)

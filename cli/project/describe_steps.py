@@ -27,8 +27,8 @@ def main(
     output: str,
     *modules: str,
 ) -> None:
-    for name, file in (("msgspec", msgspec_init), ("thaiyyal", thaiyyal_init)):
-        spec = importlib.util.spec_from_file_location(name, file)
+    for name, path in (("msgspec", msgspec_init), ("thaiyyal", thaiyyal_init)):
+        spec = importlib.util.spec_from_file_location(name, path)
         assert spec is not None
         assert spec.loader is not None
         sys.modules[name] = importlib.util.module_from_spec(spec)

@@ -53,7 +53,7 @@ class NodeLibraries:
         self._is_hidden = cache(self._must_hide)
         self._lock, self._thread = threading.RLock(), 0
         self._modules = self._swap({})
-        builtins.__import__ = self._import  # type: ignore[assignment]
+        builtins.__import__ = self._import
 
     def preload(self) -> None:
         """Import the node's optional code now if the package replaces a library. Later, a step could see the swap."""

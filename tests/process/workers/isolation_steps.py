@@ -19,9 +19,8 @@ def _tried(what: Callable[[], Any]) -> str:
 
 
 @step_type("pry", effect="read")
-def pry(value: Any = None, *, data_dir: str, files: list[str]) -> dict[str, Any]:
+def pry(value: Any = None, *, node: int, data_dir: str, files: list[str]) -> dict[str, Any]:
     """`files`: below the data directory."""
-    node = os.getppid()
     status = dict(
         line.split(":\t") for line in Path("/proc/self/status").read_text().splitlines() if ":\t" in line
     )

@@ -32,8 +32,8 @@ def run_isolation_step(directory: Path, *options: str) -> dict[str, Any]:
         assert any(name.startswith("security/") for name in files)
         steps = [
             {"id": "big", "type": "expression", "data": {"expression": "inputs.big"}},
-            {"id": "pry", "type": "pry", "data": {"data_dir": str(root), "files": files}},
-            {"id": "after", "type": "pry", "data": {"data_dir": str(root), "files": []}},
+            {"id": "pry", "type": "pry", "data": {"node": node.pid, "data_dir": str(root), "files": files}},
+            {"id": "after", "type": "pry", "data": {"node": node.pid, "data_dir": str(root), "files": []}},
         ]
         edges = [{"source": "big", "target": "pry"}, {"source": "pry", "target": "after"}]
         workflow = {"language": 2, "nodes": steps, "edges": edges}
