@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ from node import clocks
 from node.authorization.step_evaluator import StepPermissions
 from node.framing import encode_frame
 from node.worker.broker.access_broker import AccessSession
-from node.worker.hosts.connection_table import ConnectionOwner, ConnectionTable
+from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.hosts.interfaces import HostFailed
 from node.worker.messages import FromConnection, FromLog, FromRunner, LogLine, PackageSetup, ToConnection
 from node.worker.sandbox.builder import SandboxBuilder
@@ -36,6 +36,7 @@ from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire
 
 if TYPE_CHECKING:
+    from node.worker.hosts.manager import HostManager
     from node.worker.hosts.operations import HostOperation
 
 log = logging.getLogger("thaiyyal.worker")
@@ -50,16 +51,10 @@ class HostKey(NamedTuple):
     group: int = 0  # 0 for single operations, positive for triggers, negative for a description
 
 
-class HostOwner(ConnectionOwner, Protocol):
-    """The members of `HostManager` that a host uses."""
-
-    def schedule_reconcile(self) -> None: ...
-
-
 class PackageHost:
     """Tracks the lifecycle, leases and connections of one host. `error` is None until the host is gone."""
 
-    def __init__(self, key: HostKey, owner: HostOwner) -> None:
+    def __init__(self, key: HostKey, owner: HostManager) -> None:
         self.key: Final = key
         self.owner: Final = owner
         self.numbers: Final = itertools.count(1)

@@ -379,28 +379,16 @@ _OUR_FILES: Final = (__file__, call_step.__code__.co_filename, UserStepType.call
 class RunnerStepContext:
     """Implements `StepContext` for one call. Its members are documented in `thaiyyal.step_types`."""
 
-    __slots__ = ("_attempt", "_certificates", "_data", "_inputs", "_step_id")
+    __slots__ = ("_attempt", "_certificates", "data", "inputs", "step_id")
 
     def __init__(
         self, step_id: str, inputs: Sequence[Any], data: Mapping[str, Any], attempt: CurrentAttempt
     ) -> None:
-        self._step_id = step_id
-        self._inputs = inputs
-        self._data = data
+        self.step_id = step_id
+        self.inputs = inputs
+        self.data = data
         self._attempt = attempt
         self._certificates: StepCertificateSet | None = None
-
-    @property
-    def step_id(self) -> str:
-        return self._step_id
-
-    @property
-    def inputs(self) -> Sequence[Any]:
-        return self._inputs
-
-    @property
-    def data(self) -> Mapping[str, Any]:
-        return self._data
 
     @property
     def execution_id(self) -> str:
@@ -442,20 +430,20 @@ class RunnerStepContext:
         self._attempt.report_metered(name, amount)
 
     def secret(self, name: str, /) -> Any:
-        return self._attempt.secret(self._step_id, str(name))
+        return self._attempt.secret(self.step_id, str(name))
 
     async def asecret(self, name: str, /) -> Any:
-        return await self._attempt.await_secret(self._step_id, str(name))
+        return await self._attempt.await_secret(self.step_id, str(name))
 
     def call_connection(self, request: bytes) -> Future[bytes]:
-        return self._attempt.call_connection(self._step_id, request)
+        return self._attempt.call_connection(self.step_id, request)
 
     def token(self, audience: str, /) -> str:
-        return self._redact_token(self._attempt.ask(self._step_id, "token", _audience(audience)))
+        return self._redact_token(self._attempt.ask(self.step_id, "token", _audience(audience)))
 
     async def atoken(self, audience: str, /) -> str:
         return self._redact_token(
-            await self._attempt.await_answer(self._step_id, "token", _audience(audience))
+            await self._attempt.await_answer(self.step_id, "token", _audience(audience))
         )
 
     def _redact_token(self, token: str) -> str:
@@ -464,11 +452,11 @@ class RunnerStepContext:
 
     def certificate(self) -> StepCertificate:
         own = self._own_certificates()
-        return own.add_issued(*self._attempt.ask(self._step_id, "certificate", own.request))
+        return own.add_issued(*self._attempt.ask(self.step_id, "certificate", own.request))
 
     async def acertificate(self) -> StepCertificate:
         own = self._own_certificates()
-        return own.add_issued(*await self._attempt.await_answer(self._step_id, "certificate", own.request))
+        return own.add_issued(*await self._attempt.await_answer(self.step_id, "certificate", own.request))
 
     def _own_certificates(self) -> StepCertificateSet:
         from node.worker.python_steps.certificates import StepCertificateSet  # loads `cryptography`
