@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -145,6 +146,11 @@ def start_payments(client: SyncClient, sink: Ledger, count: int, workflow: str =
 
 def results_of(client: SyncClient, ids: Iterable[str]) -> list[Any]:
     """Wait for executions that must complete, and return their results."""
-    ended = [client.wait(id, timeout_s=DEADLINE_S) for id in ids]
-    assert [each.error for each in ended if each.status != "completed"] == []
+    ended = [eventually(partial(_unless_in_progress, client, id), what=f"the end of {id}") for id in ids]
+    assert [each for each in ended if each.status != "completed"] == []
     return [each.final_output for each in ended]
+
+
+def _unless_in_progress(client: SyncClient, id: str) -> Any:
+    execution = client.get(id)
+    return None if execution.status in ("queued", "running", "waiting") else execution

@@ -18,7 +18,7 @@ SCENARIOS = [
     tasks.test_a_blocking_step_stops_neither_io_steps_nor_other_cpu_steps,
     tasks.test_closing_waits_for_tasks_only_as_long_as_it_is_told,
     tasks.test_a_module_that_does_not_load_is_refused_at_start_with_its_name_and_place,
-    faults.test_sigkill_from_outside_reports_the_running_task_first_and_io_tasks_as_not_at_fault,
+    faults.test_sigkill_from_outside_blames_a_running_task_but_not_one_that_awaits,
     faults.test_results_that_a_runner_sent_before_it_died_are_kept,
     faults.test_a_cpu_step_that_overruns_its_time_fails_with_timeout_and_innocent_tasks_go_on,
     faults.test_an_async_step_that_blocks_the_event_loop_is_found_out,
