@@ -209,6 +209,8 @@ class LimitedRunners:
         reason = f"cannot start a runner for a step with `resources`: {why}"
         log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
         self._next_start_at = clocks.awake() + self._settings.restart_delay_s_max
+        if dispatch.package is not None:
+            return dispatch.failed(dispatch.error("host_not_started", reason))
         return dispatch.lost("not_taken", reason, started=False)
 
     def _shared_pids(self) -> list[int]:

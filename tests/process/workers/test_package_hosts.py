@@ -13,6 +13,7 @@ import msgspec
 import pytest
 
 from node.language import codec
+from node.language.messages import ResourceSize
 from node.language.packages.pins import with_pins
 from node.language.steps.base import Settings
 from node.worker.broker.access_broker import AccessBroker, StepRefused
@@ -22,7 +23,7 @@ from node.worker.hosts.manager import HostManager
 from node.worker.settings import WorkerSettings
 from node.worker.step_log import WITHHELD
 from node.worker.supervision.runner_user import find_runner_user
-from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive
+from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive, key_of
 from tests.support.rigs.sandbox_rig import needs_sandbox
 from tests.support.samples.wheels import make_wheel
 from tests.transcripts import transcribed
@@ -329,6 +330,10 @@ async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
     error = (await rig.run("t.about")).error
     assert error.code == "host_not_started"
     assert error.message == transcribed("No module named 'uvloop'", "t/__init__.py:2")
+    rig.pool.submit(
+        [frame := msgspec.structs.replace(rig.frame("t.about"), size=ResourceSize(100, 256 << 20))]
+    )
+    assert (await rig.result(key_of(frame))).error.code == "host_not_started"
     with pytest.raises(HostFailed, check=transcribed()):
         await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
 
