@@ -1,7 +1,7 @@
 """Measures the cost of an execution, in units that do not depend on the load of the machine.
 
-An in-process node runs one execution after another, while function calls, log entries and log bytes are counted. Calls
-are counted on the node's event loop, in its runner, and in its analytics ingester (see support/call_probe/).
+An in-process node runs executions of a deployed project one by one, while function calls, log entries and log bytes are
+counted. Calls are counted on the node's event loop, in its runners, and in its ingester (see support/call_probe/).
 `python -m tests.cost` writes the counts to tests/data/cost.json, and test_execution_budget.py compares against them.
 
 The node's timers also fire during a round, more often on a slow machine, so the cheapest of several rounds is used.
@@ -30,7 +30,7 @@ from msgspec.structs import asdict, replace
 
 from benchmarks.harness.engine_run import register
 from benchmarks.harness.load_client import Load, post, send_request
-from benchmarks.harness.node_under_test import Node
+from benchmarks.harness.node_under_test import Node, deploy_steps
 from benchmarks.harness.workloads import Workload, effectful_chain, one_task, start_body
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
@@ -71,14 +71,13 @@ class Cost(Struct):
 
 async def measure(data_dir: Path, budget: dict[str, Cost]) -> dict[str, Cost]:
     """Return the cost of each workload. Pass an empty budget to record a new one."""
-    settings = NodeSettings.from_options(
-        data_dir=data_dir, api_port=0, cluster_port=0, slots=1, load=("benchmarks.steps",)
-    )
+    settings = NodeSettings.from_options(data_dir=data_dir, api_port=0, cluster_port=0, slots=1)
     with tempfile.TemporaryDirectory() as probes, patch.object(sys, "path", [probes, *sys.path]):
         shutil.copy(call_probe.__file__, probes)
         peer = Peer(settings)
         await peer.start()
         try:
+            await deploy_steps(Node(*peer.address, (), 0.0))
             return {
                 name: await _cheapest(peer, Path(probes), workload, budget.get(name))
                 for name, workload in WORKLOADS.items()
