@@ -566,10 +566,17 @@ def exit_with_children(status: int) -> NoReturn:
     os._exit(status)
 
 
+def _with_low_number(descriptor: int) -> int:
+    """Move a descriptor. A fork could not replace one whose number is above its limit of open files."""
+    moved = os.dup(descriptor)
+    os.close(descriptor)
+    return moved
+
+
 def main() -> None:
     """Take the settings from the inbox, confine this process, load the user's modules, serve."""
-    inbox, outbox_socket = (socket.socket(fileno=int(number)) for number in sys.argv[1:3])
-    page_descriptor = int(sys.argv[3])
+    *sockets, page_descriptor = (_with_low_number(int(number)) for number in sys.argv[1:4])
+    inbox, outbox_socket = (socket.socket(fileno=number) for number in sockets)
     splitter = FrameSplitter(int(sys.argv[4]))
     settings, further = receive_first(inbox, splitter, RunnerSettings)
     # Import these before `confine`, because another user may have no permission to read this installation.
@@ -635,8 +642,6 @@ def main() -> None:
     # Do as much as possible before a fork, which must copy each page that it uses.
     runner = RunnerRuntime(settings, outbox, segments, reaper, package, transform_type)
     ready = FromReady(sorted(step_types))
-    for each in (inbox, outbox_socket):
-        each.set_inheritable(False)
     gc.freeze()
     if is_template:
         outbox.send(FromReady([], is_template=True))

@@ -18,8 +18,9 @@ import ctypes
 import os
 import random
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 from thaiyyal import step_type, workflow
 
@@ -27,7 +28,11 @@ LEAKED = []
 
 
 def post(url, ctx):
-    urlopen(Request(url, b"", {"Idempotency-Key": ctx.idempotency_key, "X-Node-Pid": os.getpid()})).close()
+    _, _, address, name = url.split("/")
+    with closing(HTTPConnection(address)) as connection:
+        headers = {"Idempotency-Key": ctx.idempotency_key, "X-Node-Pid": os.getpid()}
+        connection.request("POST", f"/{name}", b"", headers)
+        connection.getresponse().read()
 
 
 @step_type("charge", effect="write")
@@ -147,7 +152,8 @@ def start_payments(client: SyncClient, sink: Ledger, count: int, workflow: str =
 def results_of(client: SyncClient, ids: Iterable[str]) -> list[Any]:
     """Wait for executions that must complete, and return their results."""
     ended = [eventually(partial(_unless_in_progress, client, id), what=f"the end of {id}") for id in ids]
-    assert [each for each in ended if each.status != "completed"] == []
+    for each in ended:
+        assert each.status == "completed", (each.status, each.error, list(client.history(each.id))[-3:])
     return [each.final_output for each in ended]
 
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -43,7 +45,9 @@ def serving(how: str, tmp_path: Path) -> Iterator[tuple[int, SyncClient]]:
     project = create_project(tmp_path / "shop")
     if how == "dev":
         with dev(project) as running, SyncClient(running.address) as client:
-            yield running.process.pid, client
+            with urlopen(f"{running.address}/v1/status") as response:
+                pid = json.load(response)["pid"]
+            yield pid, client
     else:
         with node(tmp_path / "node") as served, served.client() as client:
             apply(project, served)
