@@ -88,9 +88,16 @@ class HostOperation:
             self.end(None)
         elif self._deadline is None:
             self.host.send_frame(wire.CANCEL, self.number)
-            self._deadline = asyncio.get_running_loop().call_later(
-                _CLOSING_S, self.host.kill, "a call did not stop after it was cancelled"
-            )
+            self._deadline = asyncio.get_running_loop().call_later(_CLOSING_S, self._kill_host)
+
+    def _kill_host(self) -> None:
+        """Kill the host of a stuck operation, but only after the other calls of steps, which may be writes."""
+        host = self.host
+        host.is_leaving = True
+        if host.key.group or all(each._deadline is not None for each in host.leases.values()):
+            host.kill("a call did not stop after it was cancelled")
+        else:
+            self._deadline = asyncio.get_running_loop().call_later(1.0, self._kill_host)
 
     def on_ready(self) -> None:
         """Send the request, preceded by its connection if the host lacks it."""
