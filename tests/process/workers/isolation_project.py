@@ -145,7 +145,9 @@ def start_payments(client: SyncClient, sink: Ledger, count: int, workflow: str =
     """Start payments, and wait until all of them have sent a request, which hangs until `sink.answer_all`."""
     sink.behave, before = lambda attempt: Behaviour(hangs=attempt.name == "pay"), len(sink.of("pay"))
     ids = [start(client, workflow, url=sink.url("pay")) for _ in range(count)]
-    eventually(lambda: len(sink.of("pay")) == before + count, what=f"{count} concurrent payments", timeout_s=60)
+    eventually(
+        lambda: len(sink.of("pay")) == before + count, what=f"{count} concurrent payments", timeout_s=60
+    )
     return ids
 
 

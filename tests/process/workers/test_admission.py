@@ -103,7 +103,10 @@ def test_calls_that_a_node_cannot_start_move_to_a_free_node(tmp_path: Path):
         apply(create_project(tmp_path / "shop"), cluster.nodes["v0"])
         with cluster.client() as client:
             ids = [start(client, "computation", folder=str(tmp_path)) for _ in range(3)]
-            eventually(lambda: cluster.nodes["v0"].request("GET", "/v1/status")["runners"]["backlog"] == 2, timeout_s=30)
+            eventually(
+                lambda: cluster.nodes["v0"].request("GET", "/v1/status")["runners"]["backlog"] == 2,
+                timeout_s=30,
+            )
             assert len(started_in(tmp_path)) == 1
             for count, name in enumerate(["w0", "w1"], 2):
                 cluster.add(name)

@@ -192,7 +192,7 @@ async def test_small_steps_start_no_more_runners_at_once_than_there_are_processo
         await rig.until(lambda: {each.execution_id for each in rig.heartbeats} == {key[0] for key in keys})
         assert rig.pool.stats().held == 1
         (tmp_path / "go").touch()
-        await until(lambda: rig.pool.stats().running_io == 3)
+        await until(lambda: rig.pool.stats().running_cpu == 3)
 
 
 async def test_a_task_that_waits_for_capacity_sends_heartbeats(tmp_path):
@@ -210,7 +210,7 @@ async def test_a_plan_is_not_evicted_while_its_runner_starts():
             while key not in rig.outcomes:
                 await rig.value("await_occupy", data={"sleep_s": len(rig.outcomes) / 1e6})
         await value_of(rig, key)
-        assert rig.pool.stats().runners_started == 2
+        assert rig.pool.stats().runners_started == 3, "one each for CPU tasks, I/O tasks and this task"
 
 
 @pytest.mark.parametrize("pool", [running_pool, pytest.param(sandboxed_pool, marks=needs_sandbox)])
