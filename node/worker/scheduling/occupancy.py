@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from node.worker.messages import TaskKey
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.runner_group import RunnerGroup
 from node.worker.task_protocol import Occupancy
@@ -23,7 +24,7 @@ def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: 
         if not group.is_growing
         for queue in (group.backlog.cpu, group.backlog.io)
     }
-    idle, queued, preparing = 0.0, [], []
+    idle, queued, preparing = 0.0, list[TaskKey](), list[TaskKey]()
     for dispatch in tasks:
         if now - dispatch.accepted_at < WAITING_S:
             break  # The rest are newer.
