@@ -437,7 +437,7 @@ class FromConnection(Struct, frozen=True, array_like=True, tag=41):
 
 
 class FromWorn(Struct, frozen=True, array_like=True, tag=42):
-    """Reports that steps have used up the runner's memory, so that it must be replaced."""
+    """Reports that steps have used up the runner's memory or file descriptors, so that it must be replaced."""
 
 
 class FromForked(Struct, frozen=True, array_like=True, tag=43):

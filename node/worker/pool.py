@@ -714,7 +714,9 @@ class WorkerPool:
         for ticket in sorted(lost.tasks, key=lambda ticket: (ticket != lost.running, ticket)):
             dispatch = lost.tasks[ticket]
             started = dispatch.has_started(lost.last_started)
-            if ticket == lost.running and lost.kill_reason is None and dispatch.profile is not None:
+            # After a crash in a thread, no task is known to be at fault, so all that had started are suspects.
+            is_suspect = ticket == lost.running or (started and dispatch.is_io and not lost.running)
+            if is_suspect and lost.kill_reason is None and dispatch.profile is not None:
                 dispatch.profile.isolate()
             dispatch.runner = dispatch.handle = None
             dispatch.ticket = 0

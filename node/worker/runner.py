@@ -35,6 +35,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
@@ -100,7 +101,12 @@ from node.worker.runtime.background_loop import BackgroundLoop
 from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
-from node.worker.runtime.usage import is_memory_used_up, peak_memory_bytes, task_input_size
+from node.worker.runtime.usage import (
+    are_descriptors_used_up,
+    is_memory_used_up,
+    peak_memory_bytes,
+    task_input_size,
+)
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
 from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SAVED_BYTES, SharedPage
 from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
@@ -155,6 +161,7 @@ class RunnerRuntime:
         self._batch_lock = threading.Lock()
         self._has_batch: threading.Event | None = None  # set when a task starts while results are unsent
         self._is_worn = False
+        self._directory = os.readlink("/proc/self/cwd")  # Unlike `getcwd`, this accepts a deleted one.
         self._io: IoTasks | None = None
         self._background = BackgroundLoop()
         self._background.new_event_loop = self._new_event_loop
@@ -403,6 +410,10 @@ class RunnerRuntime:
             )
         except BaseException as error:  # a step's SystemExit too: the runner goes on
             outcome = error
+        if attempt.kind.python_steps:  # A step's alarm and working directory must not reach the next call.
+            signal.alarm(0)
+            with suppress(OSError):
+                os.chdir(self._directory)
         self._cpu_running = None
         wall_us = (time.monotonic_ns() - started_ns) // 1000
         cpu_us = (cpu_time_ns() - cpu_before) // 1000
@@ -452,7 +463,9 @@ class RunnerRuntime:
             self._io is None or cpu_us > MEMORY_MEASURED_FROM_US
         )
         if not self._is_worn and (
-            (error and error.code == "out_of_memory") or (is_measured and is_memory_used_up())
+            (error and error.code == "out_of_memory")
+            or ((is_measured or attempt.kind.python_steps) and are_descriptors_used_up())
+            or (is_measured and is_memory_used_up())
         ):
             self._is_worn = True
             self._outbox.send(FromWorn())

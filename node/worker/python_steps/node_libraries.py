@@ -22,6 +22,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from node.language.v2 import formats
+from thaiyyal.host import spawned_main
 
 _SHARED: Final = frozenset({"__main__", "thaiyyal", *sys.stdlib_module_names})
 _PROVIDED: Final = ("msgspec", "tzdata")  # A package that lacks these gets the node's.
@@ -37,6 +38,7 @@ class NodeLibraries:
 
     def __init__(self, folder: str, *, are_shared: bool) -> None:
         import_module("tzdata")
+        vars(sys.modules["__main__"]).update(__spec__=None, __file__=spawned_main.__file__)
         sys.dont_write_bytecode = True
         for variable in () if are_shared else _PATH_VARIABLES:
             os.environ.pop(variable, None)

@@ -6,6 +6,7 @@ The loop starts when it is first needed, and keeps running between tasks, becaus
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
@@ -14,9 +15,20 @@ from typing import Any, TypeVar
 
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
+from node.worker.runtime.zombie_reaper import exit_if_forked
 
 _T = TypeVar("_T")
 _starting = threading.Lock()
+
+
+def run_loop(loop: asyncio.AbstractEventLoop) -> None:
+    """Run the loop until it is stopped. `sys.exit` in a task that a step has created fails only that task."""
+    pid = os.getpid()
+    while True:
+        try:
+            return loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            exit_if_forked(pid, error)
 
 
 class BackgroundLoop:
@@ -51,7 +63,9 @@ class BackgroundLoop:
         with _starting:
             if self.loop is None:
                 self.loop = self.new_event_loop()
-                Context().run(threading.Thread(target=self.loop.run_forever, name="loop", daemon=True).start)
+                Context().run(
+                    threading.Thread(target=run_loop, args=[self.loop], name="loop", daemon=True).start
+                )
             return self.loop
 
     def cancel(self, attempt: RunningAttempt) -> None:

@@ -17,6 +17,7 @@ import socket
 import sys
 import warnings
 from collections.abc import Callable, Sequence, Set
+from pathlib import Path
 from typing import Final
 
 from node.worker.messages import FromForked, FromReaped
@@ -35,10 +36,13 @@ def open_descriptors() -> set[int]:
 def can_fork(descriptors_before: Set[int]) -> bool:
     """Return whether forks of this process would behave like processes that have each imported the code.
 
-    They would lack its threads, share its connections and files, and repeat each other's random numbers. A handler for
-    SIGCHLD would take their exit statuses from the template. Call this before `gc.freeze`.
+    They would lack its threads, share its connections, files and shared memory, and repeat each other's random numbers.
+    A handler for SIGCHLD would take their exit statuses from the template. Call this before `gc.freeze`.
     """
-    if signal.getsignal(signal.SIGCHLD) != signal.SIG_DFL:
+    if (
+        signal.getsignal(signal.SIGCHLD) != signal.SIG_DFL
+        or b" rw-s " in Path("/proc/self/maps").read_bytes()
+    ):
         return False
     if not open_descriptors() <= descriptors_before or any(map(_is_own_generator, gc.get_objects())):
         return False

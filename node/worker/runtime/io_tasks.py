@@ -21,6 +21,7 @@ from node.language.messages import SegmentResult
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
+from node.worker.runtime.background_loop import run_loop
 from node.worker.shared_page import LAST_STARTED, LOOP_DEADLINE_NS, LOOP_POLLED_NS, LOOP_TICKET, LOOP_TURN_NS
 
 RunSegment = Callable[[RunningAttempt], Coroutine[Any, Any, SegmentResult]]
@@ -66,7 +67,7 @@ class IoTasks:
         """Run the loop. Call this on the main thread."""
         signal.signal(_INTERRUPT, self._on_interrupt)
         self._loop.set_task_factory(self._create_task)
-        self._loop.run_forever()
+        run_loop(self._loop)
 
     def start(self, attempts: list[RunningAttempt]) -> None:
         """Start the attempts. May be called from any thread."""

@@ -34,6 +34,15 @@ def is_memory_used_up() -> bool:
     )
 
 
+def are_descriptors_used_up() -> bool:
+    """Return whether this process holds three quarters of the file descriptors that it may open."""
+    try:
+        os.close(lowest_free := os.dup(2))
+    except OSError:
+        return True
+    return lowest_free > resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 0.75
+
+
 def _read(path: str) -> bytes:
     descriptor = os.open(path, os.O_RDONLY)
     try:

@@ -1,0 +1,11 @@
+"""The main module of a process that a step starts with the `spawn` or `forkserver` method of `multiprocessing`.
+
+That process imports the step's module again, and so needs the libraries that the node provides.
+"""
+
+import site
+import sys
+from pathlib import Path
+
+if __name__ == "__mp_main__":
+    sys.path += [str(Path(__file__).parents[2]), *site.getsitepackages()]
