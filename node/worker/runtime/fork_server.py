@@ -18,6 +18,7 @@ import sys
 import warnings
 from collections.abc import Callable, Sequence, Set
 from pathlib import Path
+from types import FunctionType
 from typing import Final
 
 from node.worker.messages import FromForked, FromReaped
@@ -44,6 +45,14 @@ def can_fork(descriptors_before: Set[int]) -> bool:
         or b" rw-s " in Path("/proc/self/maps").read_bytes()
     ):
         return False
+    for each in gc.get_objects():  # aiohttp masks websocket frames with a generator in a default argument.
+        if (
+            type(each) is FunctionType
+            and each.__qualname__ == "WebSocketWriter.__init__"
+            and "random" in (defaults := each.__kwdefaults__ or {})
+            and each.__module__.startswith("aiohttp.")
+        ):
+            defaults["random"] = random.SystemRandom()
     if not open_descriptors() <= descriptors_before or any(map(_is_own_generator, gc.get_objects())):
         return False
     with (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -24,7 +26,7 @@ def square(number):
     return number * number
 
 
-@step_type("use_process", effect="read")
+@step_type("use_process", effect="write")
 def use_process(*, how: str):
     if how in ("fork", "spawn", "forkserver"):
         with ProcessPoolExecutor(1, multiprocessing.get_context(how)) as pool:
@@ -99,7 +101,7 @@ def test_a_runner_is_replaced_before_leaked_descriptors_fail_a_call(client):
 
 def test_a_call_that_dies_leaves_no_lock_in_the_shared_memory_of_its_module(client):
     died = client.wait(start(client, "use_process", how="die_with_lock"), timeout_s=DEADLINE_S)
-    assert died.error.code == "runner_died"
+    assert died.error.code == "outcome_unknown"
     assert call(client, "lock") is True
 
 
@@ -112,3 +114,9 @@ def test_a_fault_in_a_task_or_thread_of_an_async_step_fails_only_that_step(clien
     assert client.wait(start(client, workflow), timeout_s=DEADLINE_S).error.code == code
     (tmp_path / "note.end").touch()
     results_of(client, [other])
+
+
+def test_runners_are_forked_after_an_import_of_aiohttp():
+    """The node imports aiohttp too, for each project that has its own copy of a library such as idna."""
+    source = "import aiohttp, node.worker.runtime.fork_server as f; assert f.can_fork(f.open_descriptors())"
+    subprocess.run([sys.executable, "-c", source], check=True)
