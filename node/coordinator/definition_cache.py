@@ -130,15 +130,15 @@ class DefinitionCache:
         own = _pinned_packages(raw, available)
         compiled = await self.offload(len(raw), partial(self._compile, raw, own if name else available))
         if not name and merges_steps(compiled.payload) and not self._may_merge():
-            compiled = await self.without_merging(compiled)
+            compiled = await self.with_merging(compiled, merges=False)
         if available is not self._packages_now():
             return await self.compiled(raw, name)
         self._remember(key, compiled)
         return compiled
 
-    async def without_merging(self, compiled: CompiledDefinition) -> CompiledDefinition:
-        """Compile a definition that merges steps again, so that each step of a package ends its segment."""
-        payload = with_merging(compiled.payload, merges=False)
+    async def with_merging(self, compiled: CompiledDefinition, *, merges: bool) -> CompiledDefinition:
+        """Compile a definition with pins again, with or without merging the pure steps of its packages."""
+        payload = with_merging(compiled.payload, merges=merges)
         return await self.compiled(payload, hashlib.sha256(payload).digest())
 
     async def compile_in_thread(self, raw: bytes) -> CompiledDefinition:

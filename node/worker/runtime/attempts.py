@@ -20,7 +20,9 @@ from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from node import clocks
+from node.feature_levels import LEVEL_0_24
 from node.framing import encode_frame
+from node.language.runtime.merged_heartbeats import heartbeat_to_save, own_heartbeat
 from node.language.steps.base import HttpRequest, HttpResponse
 from node.telemetry.http_spans import client_attributes
 from node.telemetry.logs import extra_fields_of
@@ -256,10 +258,14 @@ class RunningAttempt:
 
     def last_heartbeat(self) -> bytes | None:
         """Return the details of the previous attempt's last heartbeat. Raises `DecryptionFailed`."""
-        details = self.task.heartbeat
-        return None if details is None else self.access.decrypt_value(details)
+        saved = self.task.heartbeat and self.access.decrypt_value(self.task.heartbeat)
+        return saved and own_heartbeat(saved, self.step, is_last=self._is_last_step())
+
+    def _is_last_step(self) -> bool:
+        return self.task.level < LEVEL_0_24 or self.step not in self.kind.python_steps[:-1]
 
     def report_heartbeat(self, details: bytes) -> None:
+        details = heartbeat_to_save(details, self.step, is_last=self._is_last_step())
         details = self.access.protect_value(details)
         if len(details) > heartbeat_bytes_max and not self._has_dropped_heartbeat:
             self._has_dropped_heartbeat = True

@@ -22,6 +22,7 @@ import pytest
 from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
 from cli.common import exits
 from node.coordinator.state.feature_levels import LEVEL
+from tests.process.upgrade import released_project
 from tests.stored_data import checks, contents
 from tests.support.nodes.cluster_load import Load, check_engines, check_logs
 from tests.support.nodes.cluster_process import Cluster
@@ -135,12 +136,17 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         with old.client() as client:
             client.register_workflow(LENIENT, workflow_id="lenient")
             waiting = {name: getattr(contents, name)(old, client) for name in WAITING_WORK}
+        released_project.apply(old, tmp_path / "project")
+        of_project = [released_project.start(old) for _ in range(4)]
         with Load(cluster, order, executions=1_000_000, clients=2, pause_s=RATE_PAUSE_S) as load:
             for leader in ("v0", "v2", "v1"):  # each version leads the other
                 hand_over(cluster, leader)
                 new.request("POST", "/v1/workflows", {"id": leader, "workflow": workflow_returning(1)})
                 check_workflows_run(new, leader, "lenient")
                 check_special_values(cluster)
+                released_project.register_copy(new, f"copy-{leader}")
+                of_project[0] += released_project.start(new, "graph", "code", f"copy-{leader}")
+                released_project.finish(new, of_project.pop())
                 load.wait_started(len(load.acknowledged) + 60)
             for name in ("v1", "v0"):
                 node = cluster.nodes[name]
@@ -161,6 +167,8 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         with new.client() as client:
             for name, stored in waiting.items():
                 checks.CHECKS[name](new, client, stored)
+        released_project.apply(new, tmp_path / "project")
+        released_project.finish(new, of_project.pop() + released_project.start(new))
         check_one_chain(cluster, {view.id for view in views.values()})
         check_engines(cluster)
         check_packages_work(cluster.nodes["v0"], tmp_path)

@@ -8,6 +8,7 @@ from contextlib import chdir
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -18,7 +19,7 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.timeout(240)
 
 STEPS = """
-import asyncio, time
+import asyncio, os, time
 from thaiyyal import StepContext, step_type
 
 @step_type("key", effect="pure")
@@ -33,6 +34,18 @@ async def await_key(keys: list[str] | None, ctx: StepContext) -> list[str]:
 @step_type("write_key", effect="write")
 async def write_key(keys: list[str], ctx: StepContext) -> list[str]:
     return [*keys, ctx.idempotency_key]
+
+@step_type("peek", effect="pure")
+def peek(seen: list | None, ctx: StepContext) -> list:
+    return [*(seen or []), ctx.heartbeat_details]
+
+@step_type("resume", effect="pure")
+def resume(seen: list | None, ctx: StepContext) -> list:
+    if ctx.heartbeat_details is None:
+        ctx.heartbeat(7)
+        time.sleep(0.2)
+        os._exit(1)
+    return [*(seen or []), ctx.heartbeat_details]
 
 @step_type("sleep", effect="read")
 def sleep() -> float:
@@ -99,6 +112,8 @@ def node(tmp_path_factory: pytest.TempPathFactory, folder: Path) -> Iterator[Emb
                     "steps/all.py": STEPS,
                     "workflows/heavy.py": CODE,
                     "workflows/keys.json": KEYS,
+                    "workflows/resume_first.json": chain("resume", "peek"),
+                    "workflows/resume_last.json": chain("peek", "resume"),
                     "workflows/sleep.json": chain("sleep"),
                     "workflows/compute.json": chain("compute"),
                     "workflows/occupy.json": chain("occupy", policy={"resources": {"memory": "150MiB"}}),
@@ -133,6 +148,22 @@ def test_a_workflow_with_merged_steps_equals_its_file(node: EmbeddedNode, folder
     cli(node, "plan", str(folder), "--check")
     again = node.request("POST", "/v1/workflows", {"id": "keys", "workflow": before["workflow"]})
     assert (again["version"], again["hash"]) == (1, before["hash"])
+
+
+def test_a_merged_version_keeps_its_segments_if_it_is_sent_without_the_mark(node: EmbeddedNode) -> None:
+    with node.client() as client:
+        client.register_workflow(KEYS, workflow_id="again")
+        pins = json.dumps(client.get_workflow("again").payload["packages"], separators=(",", ":"))
+    body = f'{{"id": "again", "workflow": {{ "packages":{pins},{json.dumps(KEYS)[1:]}}}'
+    headers = {"Content-Type": "application/json", **node.headers}
+    with urlopen(Request(f"{node.address}/v1/workflows", body.encode(), headers)) as response:
+        assert json.load(response)["version"] == 1
+    assert len(set(run(node, "again")["final_output"])) == 2
+
+
+def test_a_merged_step_resumes_only_from_its_own_heartbeat(node: EmbeddedNode) -> None:
+    assert run(node, "resume_first")["final_output"] == [7, None]
+    assert run(node, "resume_last")["final_output"] == [None, 7]
 
 
 def test_a_call_of_a_code_workflow_gets_the_memory_that_it_reserves(node: EmbeddedNode) -> None:

@@ -12,6 +12,8 @@ import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
+from node.coordinator.compiler import language_compiler
+from node.coordinator.definition_cache import DefinitionCache
 from node.coordinator.payload_validation import check_payload
 from node.coordinator.remote_step_types import NodeStepTypes, python_steps, with_declared_effects
 from node.coordinator.state.flow_control.breakers import destinations
@@ -22,7 +24,7 @@ from node.language.classification.reads import flows_of
 from node.language.definition import Definition, LoadError
 from node.language.loading.loader import load
 from node.language.packages.descriptions import PackageDescription, WorkflowDescription
-from node.language.packages.pins import pins_in
+from node.language.packages.pins import merges_steps, pins_in
 from node.language.packages.placeholders import placeholder_packages_for
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.packages.steps import step_types_of
@@ -394,3 +396,20 @@ def test_the_steps_of_a_deployed_file_are_visible_only_with_its_pin_and_then_tak
         LoadError, match=r"packages\.code-a"
     ):  # Both packages are needed, and have `acme.shout`.
         pins("acme.shout", "acme.send", **own)
+
+
+@pytest.mark.parametrize("may_merge", [False, True])
+async def test_a_client_cannot_mark_steps_for_merging_before_all_nodes_can_merge_them(
+    may_merge: bool,
+) -> None:
+    limits = {"count_max": 10, "bytes_max": 10**6, "inline_bytes_max": 10**6}
+    cache = DefinitionCache(
+        language_compiler(), **limits, thread=False, packages=lambda: SHELF, may_merge=lambda: may_merge
+    )
+    marked = (
+        '{ "packages":\t{"acme":"1.10.0"},' + json.dumps(chain_of(2, "text_input acme.shout acme.shout"))[1:]
+    )
+    for _ in ("compiled", "cached"):
+        compiled = await cache.compiled(marked.encode())
+        assert merges_steps(compiled.payload) == may_merge
+        assert len(compiled.control.segments) == (1 if may_merge else 2)

@@ -110,7 +110,7 @@ class WorkflowRegistry:
         if signers:
             self._commands.check_level(SIGNED_WORKFLOWS_LEVEL)
         compiled = await self._definition_cache.compiled(payload)
-        if merges_steps(compiled.payload):
+        if compiled.control.packages:
             compiled = await self._with_stored_segments(key_of(own_tenant(), workflow_id), compiled)
         if options.refuses_mistakes:
             check_no_mistakes(self._replica.state, own_tenant(), compiled)
@@ -176,15 +176,16 @@ class WorkflowRegistry:
         return replace(view, compatibility=found, warnings=tuple(warnings))
 
     async def _with_stored_segments(self, row: str, compiled: CompiledDefinition) -> CompiledDefinition:
-        """Return the definition unmerged if an equivalent version is, because a version's segments never change."""
+        """Return the definition merged like an equivalent version, because a version's segments never change."""
         state = self._replica.state
         meaning = await self._definition_cache.offload(
             len(compiled.payload), lambda: definition_fingerprint(compiled.payload)
         )
         workflow = state.workflows.get(row)
         for version in workflow.versions if workflow is not None else ():
-            if version.meaning == meaning and not merges_steps(state.definitions[version.plan].payload):
-                return await self._definition_cache.without_merging(compiled)
+            merges = merges_steps(state.definitions[version.plan].payload)
+            if version.meaning == meaning and merges != merges_steps(compiled.payload):
+                return await self._definition_cache.with_merging(compiled, merges=merges)
         return compiled
 
     async def _registration_details(

@@ -7,6 +7,7 @@ from typing import Any
 
 from node.features.debugging.replay.requests.services import SECRET_PREFIX
 from node.language.messages import Task
+from node.language.runtime.merged_heartbeats import own_heartbeat
 
 
 class ReplayAttempt:
@@ -45,7 +46,7 @@ class ReplayAttempt:
         """Do nothing: a replay has no real tokens to mask."""
 
     def last_heartbeat(self) -> bytes | None:
-        return self.task.heartbeat
+        return self.task.heartbeat and own_heartbeat(self.task.heartbeat, self.step, is_last=True)
 
     def report_heartbeat(self, details: bytes) -> None:
         """Discard the heartbeat. The original ones are in the recording."""
