@@ -63,6 +63,7 @@ class World:
             chance=random.Random(0).random,  # noqa: S311 - the jitter of retries
             world=self,
         )
+        self._engine.allow_large_values()
         self.state = self._engine.state
 
     def wall(self) -> float:

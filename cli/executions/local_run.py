@@ -234,6 +234,7 @@ async def _run_v2(
         )
 
     engine = InProcessEngine(schema(), compiled, run_task, SystemClock(), limits_own_time=workers.takes)
+    engine.allow_large_values()
     with waiting_for(lambda: _open_steps(engine.state)):
         x = await engine.run(new_execution_id(), inputs)
     _print_metered(metered)

@@ -23,6 +23,7 @@ from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition, TransitionFactory, apply
+from node.coordinator.run.calls.history_size import history_bytes_max
 from node.coordinator.run.commands.children import needs_record
 from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.lifecycle.business_keys import StartOptions
@@ -98,6 +99,13 @@ class InProcessEngine:
     def state(self) -> State:
         """The state, as a cluster would have it."""
         return self._state
+
+    def allow_large_values(self) -> None:
+        """Accept as much data as a cluster, which stores large values separately and so does not count them."""
+        limits = self._state.limits
+        self._state.limits = msgspec.structs.replace(
+            limits, loop_results_bytes_max=history_bytes_max(self._state)
+        )
 
     @cached_property
     def _ended(self) -> asyncio.Future[None]:

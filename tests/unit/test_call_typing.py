@@ -1,5 +1,6 @@
 """Runs mypy on the calls in tests/data/typing/calls.py, with and without the plugin."""
 
+import os
 import re
 import subprocess
 import sys
@@ -29,3 +30,11 @@ def test_the_plugin_reports_exactly_the_wrong_calls(tmp_path):
 def test_only_steps_with_a_later_ctx_need_the_plugin(tmp_path):
     wrong = {line for line in LINES.values() if line.endswith("# error") and "last" not in line}
     assert {line for line in reported_lines(tmp_path, "") if "last" not in line} == wrong
+
+
+def test_mypy_accepts_the_project_that_init_creates(tmp_path):
+    subprocess.run([Path(sys.executable).with_name("thaiyyal-node"), "init", tmp_path], check=True)
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", "steps", "workflows"]
+    env = os.environ | {"MYPYPATH": str(ROOT)}
+    ran = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True)
+    assert ran.returncode == 0, ran.stdout + ran.stderr

@@ -19,6 +19,7 @@ from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.existing_connections import ConnectionCaller, ExistingConnection
 from thaiyyal.contract.introspection import connection_fields
 from thaiyyal.contract.triggers import Event, Progress, Trigger, position_bytes_max
+from thaiyyal.contract.unfinished_calls import UnfinishedCalls
 from thaiyyal.step_types import StepContext, StepFailed, UserStepType
 
 partitions_max: Final = 1024
@@ -58,7 +59,12 @@ def call_step(
             inputs = given if declared.takes_input == "all" else [given, *inputs[1:]]
     if given_connection is not None or "connection" in data:
         data = {**data, "connection": given_connection}
-    return declared.call(inputs, with_fresh_defaults(function, data), ctx)
+    data = with_fresh_defaults(function, data)
+    if not isinstance(given_connection, ExistingConnection):
+        return declared.call(inputs, data, ctx)
+    calls = UnfinishedCalls(given_connection, may_write=declared.effect == "write")
+    result = declared.call(inputs, data, ctx)
+    return calls.awaited(result) if inspect.isawaitable(result) else calls.checked(result)
 
 
 async def run_step_function(

@@ -12,7 +12,7 @@ from node.language.packages.descriptions import PackageDescription, shared_names
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.spelling import likely_spelling
 from node.language.steps.base import RunState, Services, Step
-from node.language.v2.steps.http import run_http
+from node.language.v2.steps.http import READ_METHODS, method_of, run_http
 from node.language.values import Value
 from thaiyyal.contract.existing_connections import ConnectionCall, HttpOptions
 
@@ -43,6 +43,8 @@ async def send_request(
         meant = likely_spelling(name, sorted(HttpOptions.__optional_keys__), chars_min=4)
         hint = f"did you mean {meant}?" if meant else "pass JSON as `body`, and URL parameters as `query`"
         raise _invalid(f"a request has no option {name}; {hint}")
+    if (method := method_of(fields)) not in READ_METHODS and not call.may_write:
+        raise _invalid(f'{method[:20]} is a write, so declare the step that sends it with effect="write"')
     data = fields | {"client": call.connection, "response": "full"}
     step, state = Step(step_id, "http", data, {"client": call.connection}), RunState("", call.idempotency_key)
     return await run_http(step, (), state, replace(services, http_clients={}))

@@ -54,6 +54,9 @@ class Session:
         try:
             await self._thread.run(self._run, calls)
         except sqlite3.Error as error:
+            if str(error).startswith("Incorrect number of bindings"):
+                text = "sql has a placeholder such as :name or ?; write each placeholder as %(name)s"
+                raise Refused(text, "sql_failed") from error
             code = _CODES.get(getattr(error, "sqlite_errorcode", 0) & 0xFF, "sql_failed")
             raise Refused(
                 str(error), "not_found" if str(error).startswith("no such table") else code

@@ -150,3 +150,10 @@ async def test_a_trigger_with_text_columns_keeps_generated_columns(db):
 async def test_reusable_ids_are_rejected(db):
     await db.execute("create table t (id integer primary key /* no autoincrement */)")
     assert "AUTOINCREMENT" in await db.refused_rows(table="t")
+
+
+@pytest.mark.parametrize("placeholder", [":name", "?", "@name"])
+async def test_a_native_placeholder_gets_an_error_that_shows_the_right_one(db, placeholder):
+    error = await failure(db.execute(f"insert into items (name) values ({placeholder})", {"name": "a"}))
+    assert "as %(name)s" in error.message
+    assert error.no_effect

@@ -249,3 +249,19 @@ def test_steps_and_functions_have_their_own_decimal_context_and_can_log_anything
     with decimal.localcontext(rounding=decimal.ROUND_HALF_UP) as context:
         assert engine.run(rounding) == ["ROUND_HALF_UP"] * 4
         assert context.rounding == decimal.ROUND_HALF_UP
+
+
+def test_large_values_do_not_count_towards_the_limit_for_small_ones(workflows):
+    @step_type(effect="pure")
+    def report() -> bytes:
+        return bytes(15_000_000)
+
+    @step_type(effect="pure")
+    def measure(data: bytes) -> int:
+        return len(data)
+
+    @workflow
+    async def large(ctx):
+        return await ctx.call(measure, await ctx.call(report))
+
+    assert workflows.run(large) == 15_000_000

@@ -25,6 +25,7 @@ from node.coordinator.operations import BreakerState, ForcedState
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.language.messages import ControlPlan, SegmentResult, StepError
+from node.language.packages.descriptions import DEPLOYED_PREFIX
 from node.language.policies.node_labels import effective_labels
 from node.language.policies.policy import code_labels, labels_text
 from node.values.error_texts import BAD_RESPONSE_PHRASES, NO_RESPONSE_PHRASES
@@ -312,9 +313,15 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
         kind = plan.step_types[step]
         if segment.effect not in ("read", "write") or segment.body is not None:
             found.append(None)
-        elif segment.package:
+        elif segment.package or kind == "task":
             data = data_of_steps(payload) if data is None else data
-            found.append((kind, _connection_destination(kind, data.get(plan.step_ids[step])) or nodes))
+            fields, package = data.get(plan.step_ids[step]), segment.package.partition("==")[0]
+            if kind == "task" and plan.level > 1 and isinstance(fields, dict):
+                kind, fields = str(fields.get("step")), fields.get("args")
+            place = (package and _connection_destination(fields)) or nodes
+            if package.startswith(DEPLOYED_PREFIX):  # Other deployed files may have steps with the same name.
+                place = f"{package} {place}".rstrip()[:DESTINATION_CHARS_MAX]
+            found.append((kind, place))
         elif kind != "http":
             found.append((kind, nodes))
         else:
@@ -346,10 +353,9 @@ def data_of_steps(payload: bytes) -> dict[str, Any]:
         return {}
 
 
-def _connection_destination(kind: str, data: object) -> str:
+def _connection_destination(data: object) -> str:
     """Return the step's connection as a destination, so that one database outage does not block other databases."""
-    given = data.get("args") if kind == "task" and isinstance(data, dict) else data
-    name = given.get("connection") if isinstance(given, dict) else None
+    name = data.get("connection") if isinstance(data, dict) else None
     return f"connection:{name}"[:DESTINATION_CHARS_MAX] if isinstance(name, str) else ""
 
 

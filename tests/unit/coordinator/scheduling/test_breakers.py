@@ -8,6 +8,7 @@ import re
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
 from node.coordinator.compiler import language_compiler
@@ -246,6 +247,23 @@ def test_the_destination_is_derived_from_the_literal_part_of_the_definition(data
     found = destinations(compiled.payload, compiled.control)
     own = f"{compiled.control.hash.hex()[:12]}/call"
     assert found == (("http", destination or own),)
+
+
+@pytest.mark.parametrize(
+    ("pin", "args", "destination"),
+    [
+        ("", {}, ""),
+        ("project-shop==1", {"connection": "db"}, "connection:db"),
+        ("code-billing==1", {}, "code-billing"),
+        ("code-billing==2", {"connection": "db"}, "code-billing connection:db"),
+    ],
+)
+def test_a_task_step_has_the_breaker_of_its_function(pin, args, destination):
+    node = {"id": "call", "type": "http", "data": {"url": "https://api.example"}}
+    plan = language_compiler()(json.dumps({"language": 2, "nodes": [node]}).encode()).control
+    plan = replace(plan, step_types=("task",), segments=(replace(plan.segments[0], package=pin),))
+    payload = json.dumps({"nodes": [node | {"type": "task", "data": {"step": "charge", "args": args}}]})
+    assert destinations(payload.encode(), plan) == (("charge", destination),)
 
 
 # ---- the engine ------------------------------------------------------------------------------------------------
