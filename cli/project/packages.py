@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -112,6 +112,20 @@ class ProjectPackages(WorkflowValidator):
         """Return the package that will provide a step type, connection type or trigger."""
         found = self._provider(kind, name)
         return await self._describe(found) if isinstance(found, Package) else found
+
+    async def connections_of(self, file: WorkflowFile) -> AsyncIterator[tuple[str, str, str]]:
+        """Yield the path, name and required type of each connection that a step of a package names."""
+        for index, node in enumerate(file.tree["nodes"]):
+            step, data, path = node["type"], node.get("data"), f"nodes[{index}].data"
+            if step == "task" and isinstance(data, dict):
+                step, data, path = str(data.get("step")), data.get("args"), f"{path}.args"
+            name = data.get("connection") if isinstance(data, dict) else None
+            if not isinstance(name, str) or "{{" in name:
+                continue
+            is_own = step in file.own_step_types
+            package = self._code.get(file.package) if is_own else await self.description_for("steps", step)
+            if package is not None and step in package.steps and package.steps[step].connection:
+                yield f"{path}.connection", name, package.steps[step].connection
 
     def is_own(self, package: PackageDescription) -> bool:
         """Return whether the package holds the project's steps."""

@@ -98,6 +98,7 @@ class _ProjectPlanner:
             if item.file is not None:
                 item.needs = packages.titles_for_workflow(item.file)
                 item.needs.update(f"connection {name}" for name in _connections_in(item.file.tree))
+        await self._warn_about_connections()
         if is_project:
             await self._plan_schedules(options)
         if self._files.rules is not None:
@@ -178,6 +179,24 @@ class _ProjectPlanner:
         for name, connection in declared.items():
             self._connection_types[name] = connection.type
             await self._plan_connection(name, connection, existing.get(name), options)
+
+    async def _warn_about_connections(self) -> None:
+        """Warn about each connection of a new version that is missing or has another type. It can be created later."""
+        files = [item.file for item in self._plan.workflows if item.file and item.action == "register"]
+        uses = [(file, *use) for file in files async for use in self._packages.connections_of(file)]
+        try:
+            types = {each.name: each.type for each in (await self._client.connections.list() if uses else ())}
+        except ApiError as refusal:
+            if refusal.status != 403:
+                raise
+            return
+        types |= self._connection_types
+        for file, path, name, wanted in uses:
+            if name not in types:
+                advice = f"create it with `thaiyyal-node connections set {name} --type {wanted}`"
+                file.print_warnings([f"{path}: the connection {name} does not exist; {advice}"])
+            elif types[name] != wanted:
+                file.print_warnings([f"{path}: the connection {name} is of type {types[name]}, not {wanted}"])
 
     async def _delete_connection(self, name: str, force: bool) -> None:
         await self._client.connections.remove(name, force=force)

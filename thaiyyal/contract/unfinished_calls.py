@@ -18,7 +18,8 @@ class UnfinishedCalls:
     def __init__(self, connection: ExistingConnection, *, may_write: bool) -> None:
         self._may_write = may_write
         self._calls: dict[object, tuple[str, Coroutine[Any, Any, Any]]] = {}
-        for name in _async_methods(connection.__class__):
+        kind: type = type(connection)
+        for name in _async_methods(kind):
             setattr(connection, name, partial(self._create, name, getattr(connection, name)))
 
     def checked(self, result: Any) -> Any:
@@ -26,7 +27,7 @@ class UnfinishedCalls:
         for name, call in list(self._calls.values()):
             state = inspect.getcoroutinestate(call)
             if state == inspect.CORO_CREATED or (self._may_write and state != inspect.CORO_CLOSED):
-                text = f"the step returned before `connection.{name}(...)` had finished; `await` it in an `async def` step"
+                text = f"`connection.{name}` had not finished when the step returned; `await` it in an `async def` step"
                 raise StepFailed(text, code="request_invalid", retryable=False)
         return result
 

@@ -307,3 +307,31 @@ def test_dev_deploys_a_file_whenever_it_or_one_of_its_imports_is_saved() -> None
         eventually(lambda: node.result("a") == 5)
         write({"data/second": "1"})
         eventually(lambda: node.result("a") == 6)
+
+
+PAYMENTS = """from thaiyyal import HttpConnection, SqliteConnection, step_type, workflow
+
+@step_type
+def charge(*, connection: HttpConnection): ...
+
+@step_type
+def mark(*, connection: SqliteConnection): ...
+
+@workflow("payments")
+async def payments(ctx):
+    await ctx.call(charge, connection="pay")
+    await ctx.call(charge, connection="payy")
+    await ctx.call(mark, connection="pay")
+"""
+
+
+def test_a_missing_connection_and_one_of_another_type_get_warnings(node: EmbeddedNode) -> None:
+    with node.client() as client:
+        client.connections.set("pay", {"base_url": "https://pay.invalid"}, type="http")
+    write({"payments.py": PAYMENTS})
+    done = node.cli("deploy", "payments.py")
+    ok(done)
+    missing, mistyped = (line for line in done.stderr.splitlines() if "the connection" in line)
+    assert "payments.py:12" in missing
+    assert "payy does not exist" in missing
+    assert "pay is of type http, not sqlite" in mistyped
