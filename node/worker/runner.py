@@ -197,6 +197,7 @@ class RunnerRuntime:
     # ---- reader thread
 
     def _read(self, inbox: socket.socket, splitter: FrameSplitter, bodies: list[bytes]) -> NoReturn:
+        threading.current_thread().name = "reader"  # See `RunningAttempt.may_use`.
         try:
             while True:
                 for body in bodies:

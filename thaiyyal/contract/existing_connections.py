@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import threading
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, NamedTuple, Protocol, TypedDict, Unpack
 
@@ -74,7 +76,9 @@ class ExistingConnection:
         self.name: Final = name
         self._caller = caller
         self._may_write = may_write
-        self._repeats: Counter[bytes] = Counter()
+        self._repeats: Counter[str] = Counter()
+        self._failed: dict[str, list[str]] = {}
+        self._lock = threading.Lock()
         self._turns = asyncio.Semaphore(concurrent_calls_max)
 
     def __repr__(self) -> str:
@@ -87,22 +91,21 @@ class ExistingConnection:
                 "in an `async def` step, await the connection's async methods, such as `aquery` or `arequest`"
             )
             raise StepFailed(text, code="request_invalid", retryable=False)
-        try:
-            return unpack(self._caller.call_connection(self._request(step_type, fields)).result())
-        except StepFailed as error:
-            raise _in_doubt(error) from error
+        with self._request(step_type, fields) as request:
+            return unpack(self._caller.call_connection(request).result())
 
     async def acall(self, step_type: str, /, **fields: Any) -> Any:
         """The async version of `call`."""
-        try:
-            request = self._request(step_type, fields)
+        with self._request(step_type, fields) as request:
             async with self._turns:
                 return unpack(await asyncio.wrap_future(self._caller.call_connection(request)))
-        except StepFailed as error:
-            raise _in_doubt(error) from error
 
-    def _request(self, step_type: str, fields: dict[str, Any]) -> bytes:
-        """Pack a call. Its key depends on its arguments, because a retry may skip or reorder calls."""
+    @contextmanager
+    def _request(self, step_type: str, fields: dict[str, Any]) -> Iterator[bytes]:
+        """Pack a call. Its key depends on its arguments, because a retry may skip or reorder calls.
+
+        Equal calls are numbered. If one fails, the next gets its number, because the failed one may have written.
+        """
         caller, identity = self._caller, hashlib.sha256()
         try:
             packed = pack(fields)
@@ -114,11 +117,22 @@ class ExistingConnection:
             raise StepFailed(text, code="invalid_data", retryable=False)
         plain = unpack(packed)  # The packed bytes have random placeholders.
         identity.update(repr([caller.idempotency_key, caller.step_id, step_type, _ordered(plain)]).encode())
-        self._repeats[digest := identity.digest()] += 1
-        key = f"{digest[:20].hex()}-{self._repeats[digest]}"
-        return pack(
-            ConnectionCall(self.name, self.type_name, step_type, plain, key, self._may_write, caller.attempt)
+        digest = identity.digest()[:20].hex()
+        with self._lock:
+            failed = self._failed.get(digest)
+            self._repeats[digest] += not failed
+            key = failed.pop() if failed else f"{digest}-{self._repeats[digest]}"
+        call = ConnectionCall(
+            self.name, self.type_name, step_type, plain, key, self._may_write, caller.attempt
         )
+        try:
+            yield pack(call)
+        except BaseException as error:
+            with self._lock:
+                self._failed.setdefault(digest, []).append(key)
+            if isinstance(error, StepFailed):
+                raise _in_doubt(error) from error
+            raise
 
 
 def _ordered(value: Any) -> Any:

@@ -32,17 +32,33 @@ class HostServer:
         self._connections = connections
         self._send = send
         self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._unstarted: dict[int, bool] = {}  # The thread that removes an operation decides its fate.
+        self._threads: dict[int, Context] = {}  # A thread cannot be cancelled, so its operation waits for it.
         self._readers: dict[int, HostTriggerReader] = {}
 
-    def on_frame(self, kind: int, number: int, body: bytes) -> None:
-        """Start or cancel an operation. Call this on the event loop."""
-        loop = asyncio.get_running_loop()
+    def on_frame(self, loop: asyncio.AbstractEventLoop, kind: int, number: int, body: bytes) -> None:
+        """Start or cancel an operation. The reader thread calls this, because an operation may block the loop."""
         if kind == wire.DO:
-            self._tasks[number] = loop.create_task(self._run_operation(number, body), context=own_context())
-        elif number in self._tasks:
-            loop.call_soon(self._tasks[number].cancel)  # after the task has started, so that it can respond
+            self._unstarted[number] = True
+        elif self._unstarted.pop(number, False):
+            self._send(wire.FAILED, number, pack_failure(StepFailed("it did not start", code=wire.RETURNED)))
+            return
+        loop.call_soon_threadsafe(self._on_loop, kind, number, body)
+
+    def _on_loop(self, kind: int, number: int, body: bytes) -> None:
+        if kind == wire.DO:
+            self._tasks[number] = asyncio.create_task(
+                self._run_operation(number, body), context=own_context()
+            )
+        elif kind == wire.CANCEL and number in self._threads:
+            self._threads[number].cancelled = True
+        elif kind == wire.CANCEL and number in self._tasks:
+            self._tasks[number].cancel()
 
     async def _run_operation(self, number: int, body: bytes) -> None:
+        if not self._unstarted.pop(number, False):
+            del self._tasks[number]
+            return
         try:
             operation, connection_number, *arguments = unpack(body)
             async with use_connection(self._connections.get(connection_number)) as connection:
@@ -54,6 +70,7 @@ class HostServer:
             kind, body = wire.FAILED, pack_failure(error)
         del self._tasks[number]
         self._readers.pop(number, None)
+        self._threads.pop(number, None)
         self._send(kind, number, body)
 
     async def _dispatch_operation(
@@ -66,6 +83,8 @@ class HostServer:
                 return str(await connection.test())
             case ["step", name, fields, facts]:
                 own = Context(**facts, data=fields)
+                if not registered()[name].is_async:
+                    self._threads[number] = own
                 return [await run_step_function(registered()[name], [], fields, connection, own), own.meters]
             case ["partitions", name, fields]:
                 return await list_partitions(triggers.registered()[name], fields, connection)

@@ -14,6 +14,7 @@ CANCEL: Final = 3  # cancels a DO, which still gets a response
 KEEP: Final = 5  # registers a connection: [type, fields]
 RELEASE: Final = 6  # the connection is no longer needed; with number 0, the process closes all and exits
 REACHED: Final = 7  # the response to REACH: [request number, value, Failure or None]
+RECALL: Final = 8  # cancels a DO only if it has not started
 
 # ---- from a host
 RESULT: Final = 11  # a DO succeeded
@@ -22,6 +23,9 @@ SAY: Final = 14  # an event from a trigger, and None at its end
 # a connection requests access: [request number, host, port] or [request number, path, None]
 REACH: Final = 15
 OPENED: Final = 16  # a connection opened (None) or failed (a Failure)
+
+RETURNED: Final = "returned_by_host"
+"""The failure code of a DO that was cancelled or recalled before it started."""
 
 body_bytes_max: Final = 63 * 1024 * 1024
 """The size limit for the result of an operation, and for a trigger event."""

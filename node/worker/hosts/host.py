@@ -49,6 +49,7 @@ class HostKey(NamedTuple):
     tenant: str
     rights: StepPermissions | None  # set if the host is sandboxed
     group: int = 0  # 0 for single operations, positive for triggers, negative for a description
+    is_for_steps: bool = False  # It runs only the calls of steps, which no test or replay may stall or kill.
 
 
 class PackageHost:
@@ -115,9 +116,16 @@ class PackageHost:
     def check_liveness(self, now: float, within_s: float) -> None:
         """Ping the host, and kill it if it did not respond to the previous ping.
 
-        Otherwise, a trigger that blocks the event loop would look like one that has no messages.
+        Otherwise, a trigger that blocks the event loop would look like one that has no messages. A blocked host
+        of steps is not killed, but gets no new calls, and returns those that have not started.
         """
         if now - self._pinged_at < within_s:
+            return
+        if not self._has_responded and self.key.is_for_steps:
+            self.is_leaving = True
+            for number in self.leases:
+                self.send_frame(wire.RECALL, number)
+            self._pinged_at = now
             return
         if not self._has_responded:
             self.kill(f"it has not responded for {within_s:g} s: a trigger blocks its event loop")

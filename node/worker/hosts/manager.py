@@ -119,7 +119,7 @@ class HostManager:
     ) -> HostOperation:
         """Run a step of an integration for a Python step, in a host with that step's permissions."""
         session = _standalone_session(caller.tenant, caller.workflow, caller.kind.step_id)
-        host = self.host_for(self.key_for(pin, session))
+        host = self.host_for(self.key_for(pin, session)._replace(is_for_steps=True))
         host.has_secrets = True  # The request has decrypted values.
         return HostOperation(host, session, opened, "step", *arguments)
 
@@ -321,8 +321,8 @@ class HostManager:
     def _maintain(self, host: PackageHost, now: float) -> None:
         if not host.leases and (host.is_leaving or host.process is None):
             host.end()
-        elif host.is_ready and host.key.group > 0:
-            host.check_liveness(now, silent_s_max)
+        elif host.is_ready and (host.key.group > 0 or (host.key.is_for_steps and host.leases)):
+            host.check_liveness(now, silent_s_max if host.key.group else CHECK_INTERVAL_S)
 
     async def _end(self, hosts: list[PackageHost]) -> None:
         for host in hosts:

@@ -184,10 +184,8 @@ class PackageCode:
 
     def on_connection_frame(self, frame: ToConnection) -> None:
         """Handle a frame from the node. The reader thread calls this."""
-        if frame.kind in (wire.DO, wire.CANCEL) and self.host is not None:
-            self._background.running_loop().call_soon_threadsafe(
-                self.host.on_frame, frame.kind, frame.number, frame.body
-            )
+        if frame.kind in (wire.DO, wire.CANCEL, wire.RECALL) and self.host is not None:
+            self.host.on_frame(self._background.running_loop(), frame.kind, frame.number, frame.body)
         elif frame.kind == wire.KEEP:
             self._connections[frame.number] = SharedConnection(
                 self._send_frame, frame.number, *unpack(frame.body)

@@ -215,6 +215,24 @@ async def test_a_leaked_secret_is_redacted_from_logs_and_heartbeats(rig):
     assert codec.decode(rig.heartbeats[-1].details) == f"{PASSWORD} {HIDDEN}"
 
 
+async def test_a_queued_task_can_be_cancelled_if_its_error_contains_a_short_password(tmp_path):
+    async with running(tmp_path, step_processes_max=1) as rig:
+        rig.change(password="execution")
+        await rig.value("t.blab", data={"fails": False, **ECHO})
+        frames = [rig.frame("t.finish", data={"how": "", "path": ""}) for _ in range(2)]
+        rig.pool.submit(frames[:1])
+        await rig.until(lambda: rig.logs[-1].text == "waiting")
+        first, second = rig.pool._tasks[key_of(frames[0])], key_of(frames[1])
+        rig.pool.submit(frames[1:])
+        if (queued := rig.pool._tasks[second]).runner is None:  # Only a fast step is queued in a runner.
+            queued.queue.remove(queued)
+            rig.pool._assign(first.runner, [queued])
+        rig.pool.cancel(*second)
+        assert (await rig.result(second)).error.code == "cancelled"
+        rig.pool.give_back([first.key], cancelled=True)
+        assert (await rig.result(first.key)).error is None
+
+
 async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
     runner = await rig.value("t.about")
     for step in ("t.wait", "t.linger"):
@@ -349,10 +367,12 @@ async def test_a_trigger_prefetches_events_and_the_node_acknowledges_them(rig):
     source = PackageTrigger(PIN, "t.numbers", "shop", "refund", ECHO)
     assert await rig.hosts.partitions(source) == ["5a", "5b"]
     async with rig.hosts.read(source, TriggerReadOptions("5a", "1", TriggerContext(prefetch=2))) as reading:
+        await until(lambda: len(reading._received) == 2, timeout_s=20)
         assert [each.position for each in await reading.take()] == ["2", "3"]
         assert rig.heard == []
         await reading.acknowledge(2)
         assert rig.heard == ["ack 2", "ack 3"]
+        await until(lambda: len(reading._received) == 2, timeout_s=20)
         secret, broken = await reading.take()
         assert (secret.value, broken.value, broken.problem) == (HIDDEN, None, transcribed("object"))
         await reading.acknowledge(1)

@@ -1,5 +1,11 @@
 """The fixture runs a step that uses an existing connection, and answers its calls with mocks."""
 
+import sys
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from types import SimpleNamespace
+
 import pytest
 
 from pytest_thaiyyal import HttpResponse
@@ -13,6 +19,8 @@ from thaiyyal import (
     step_type,
     workflow,
 )
+from thaiyyal.contract.existing_connections import ConnectionCall
+from thaiyyal.contract.serialization import pack, unpack
 
 
 def graph(step, connection):
@@ -74,6 +82,41 @@ def test_a_retry_has_the_same_key_for_each_call_even_if_it_skips_one(workflows):
     workflows.run(retried)
     assert len(set(keys)) == 3
     assert keys[3:] == keys[1:3]
+
+
+def test_a_step_that_repeats_a_failed_call_uses_the_same_key(workflows):
+    keys = []
+
+    @step_type
+    def insert(*, connection: PostgresConnection):
+        for _ in range(3):
+            with suppress(StepFailed):
+                connection.execute("insert")
+
+    def execute(ctx, **_):
+        keys.append(ctx.idempotency_key)
+        if len(keys) == 1:
+            raise StepFailed("the response was lost")
+
+    workflows.mock("postgres.execute", execute)
+    workflows.run(graph("insert", "db"))
+    assert keys[0] == keys[1] != keys[2]
+
+
+def test_equal_calls_from_several_threads_have_different_keys():
+    def call_connection(request):
+        (key := Future()).set_result(pack(ConnectionCall(*unpack(request)).idempotency_key))
+        return key
+
+    caller = SimpleNamespace(step_id="a", attempt=1, idempotency_key="k", call_connection=call_connection)
+    connection = PostgresConnection("db", caller, may_write=True)
+
+    def insert(_):
+        sys.setprofile(lambda *_: time.sleep(0))  # Switch threads at each call of a function.
+        return connection.execute("insert")
+
+    with ThreadPoolExecutor(4) as threads:
+        assert len(set(threads.map(insert, range(40)))) == 40
 
 
 @pytest.mark.parametrize(

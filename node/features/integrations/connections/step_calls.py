@@ -25,6 +25,7 @@ from node.worker.hosts.operations import HostOperation
 from node.worker.python_steps.user_steps import from_result
 from thaiyyal.contract.existing_connections import ConnectionCall
 from thaiyyal.contract.serialization import pack, unpack
+from thaiyyal.host.wire import RETURNED
 
 PackageFinder = Callable[[str], Awaitable[PackageDescription | None]]
 """Returns the newest package that defines a connection type."""
@@ -57,6 +58,8 @@ async def serve_call(
         value, meters = await operation.result(tuple[Any, dict[str, float]], math.inf)
         result = _redacted(operation, value, f"the result of {call.step_type}")
     except HostFailed as error:
+        if error.code == RETURNED:  # Its host is blocked, and gets no new calls.
+            return await serve_call(hosts, package_of, session, step, request)
         failure = error.message, error.code, error.retryable, error.retry_after_s
     except StepFailed as error:
         failure = error.text, error.code, error.retryable, 0
