@@ -8,7 +8,6 @@ has exited. The node's side is in node/worker/supervision/template.py.
 from __future__ import annotations
 
 import contextlib
-import encodings.idna  # noqa: F401 - otherwise each fork that opens a socket imports it
 import gc
 import os
 import random
@@ -18,8 +17,8 @@ import sys
 import warnings
 from collections.abc import Callable, Sequence, Set
 from pathlib import Path
-from types import FunctionType
-from typing import Final
+from types import FunctionType, SimpleNamespace
+from typing import Any, Final
 
 from node.worker.messages import FromForked, FromReaped
 from node.worker.runtime.attempts import RunnerOutbox
@@ -85,6 +84,10 @@ def serve_forks(
     """Serve the node's requests until it is gone. Only forks return, with their descriptors in place of `own`."""
     for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
         stream.flush()
+    "host".encode("idna")  # Otherwise each fork that opens a socket loads this codec.
+    if (request_module := sys.modules.get("urllib.request")) and request_module._opener is None:
+        with contextlib.suppress(Exception):
+            _prepare_urlopen(request_module)
     template_pid = os.getpid()
     while True:
         request, descriptors, _, _ = socket.recv_fds(inbox, 4, 6)
@@ -116,8 +119,24 @@ def serve_forks(
         numpy_random.seed()
 
 
+def _prepare_urlopen(module: Any) -> None:
+    """Do the setup of the first `urlopen` once for all forks. A fork repeats it if a step changes its settings."""
+
+    def settings() -> object:
+        return vars(os.environ)["_data"].copy(), module.ssl._create_default_https_context
+
+    def open_first(*arguments: Any) -> Any:
+        module.install_opener(opener if settings() == before else module.build_opener())
+        return module._opener.open(*arguments)
+
+    module.Request("http://host")  # This compiles regular expressions.
+    opener, before = module.build_opener(), settings()
+    module.install_opener(SimpleNamespace(open=open_first))
+
+
 def _fill_free_blocks() -> None:
     """Occupy the gaps in Python's heap. Otherwise each new object of a fork would copy a page of the template."""
+    sys._clear_type_cache()  # Otherwise a fork writes to each name that it evicts from this cache.
     gc.collect()
     for size in range(16, 513, 16):
         for _ in range(64):

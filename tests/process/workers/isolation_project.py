@@ -18,9 +18,9 @@ import ctypes
 import os
 import random
 import time
-from contextlib import closing
-from http.client import HTTPConnection
+import urllib.request
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 from thaiyyal import step_type, workflow
 
@@ -28,11 +28,9 @@ LEAKED = []
 
 
 def post(url, ctx):
-    _, _, address, name = url.split("/")
-    with closing(HTTPConnection(address)) as connection:
-        headers = {"Idempotency-Key": ctx.idempotency_key, "X-Node-Pid": os.getpid()}
-        connection.request("POST", f"/{name}", b"", headers)
-        connection.getresponse().read()
+    headers = {"Idempotency-Key": ctx.idempotency_key, "X-Node-Pid": str(os.getpid())}
+    with urlopen(Request(url, b"", headers)) as response:
+        response.read()
 
 
 @step_type("charge", effect="write")
@@ -67,6 +65,18 @@ async def stubborn(*, note: str) -> None:
             await asyncio.sleep(1000)
         except asyncio.CancelledError:
             pass
+
+
+@step_type("stubborn_write", effect="write")
+async def stubborn_write(*, note: str) -> None:
+    await stubborn(note=note)
+
+
+@step_type("find_proxy", effect="read")
+def find_proxy(*, proxy: str) -> list:
+    os.environ["ftp_proxy"] = proxy
+    urlopen("data:,").close()
+    return [each.proxies for each in urllib.request._opener.handlers if hasattr(each, "proxies")]
 
 
 @step_type("block", effect="read")
@@ -114,6 +124,8 @@ _CALLERS = {
     "slow_report": ("report", "timeout_s=100"),
     "late_report": ("report", "timeout_s=1"),
     "stuck": ("stubborn", "timeout_s=1"),
+    "stuck_write": ("stubborn_write", "timeout_s=1"),
+    "proxied": ("find_proxy", "timeout_s=100"),
     "blocker": ("block", "timeout_s=100"),
     "frequent_blocker": ("block_often", "timeout_s=100"),
     "computation": ("compute", "timeout_s=100"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -69,6 +70,21 @@ def test_a_process_with_a_stuck_async_step_is_killed_only_after_its_payment(clie
     eventually(lambda: not is_alive(pid), what="the end of the stuck process")
 
 
+def test_a_stuck_async_write_is_killed_only_after_the_payment_beside_it(client, sink, tmp_path: Path):
+    first = start_payments(client, sink, 1, "pay_async")
+    stuck, note = start(client, "stuck_write", note=str(tmp_path / "pid")), tmp_path / "pid"
+    pid = int(eventually(lambda: note.exists() and note.read_text(), what="the start of the stuck write"))
+    eventually(
+        lambda: results_of(client, [start(client, "pay_async", url=sink.url("later"))]) != [pid],
+        what="a call in another process",
+    )
+    time.sleep(0.5)  # A kill that does not wait would have happened by now.
+    sink.answer_all()
+    assert results_of(client, first) == [pid]
+    assert client.wait(stuck, timeout_s=DEADLINE_S).error is not None
+    eventually(lambda: not is_alive(pid), what="the end of the stuck process")
+
+
 def test_a_blocking_async_step_fails_after_10_s_and_holds_up_no_workflow_function(client, sink):
     payments = start_payments(client, sink, 1, "pay_async")
     blocker = start(client, "blocker", url=sink.url("pay"))
@@ -101,6 +117,13 @@ def test_forks_draw_different_random_numbers(client, sink):
     sink.answer_all()
     pids, templates, numbers = map(set, zip(*results_of(client, payments), strict=True))
     assert (len(pids), len(templates), len(numbers)) == (6, 1, 6)
+
+
+def test_a_proxy_that_a_step_sets_applies_to_its_first_urlopen(sink, tmp_path: Path):
+    with node(tmp_path / "node") as served, served.client() as client:
+        apply(create_project(tmp_path / "shop"), served)
+        proxy = sink.url("proxy")
+        assert results_of(client, [start(client, "proxied", proxy=proxy)]) == [[{"ftp": proxy}]]
 
 
 ON_IMPORT = {
