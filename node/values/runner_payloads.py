@@ -90,7 +90,7 @@ class PayloadExchange(ABC):
             approval = replace(wait.ask, values=self._offload_largest(wait.ask.values, tenant))
             result = replace(result, wait=replace(wait, ask=approval))
         spawn = result.spawn
-        if spawn is not None and any(len(item) > VALUE_INLINE_MAX for item in spawn.items):
+        if spawn is not None and spawn.items and max(map(len, spawn.items)) > VALUE_INLINE_MAX:
             items = [self._offload_fields(item, tenant) for item in spawn.items]
             result = replace(result, spawn=replace(spawn, items=items))
         outputs = result.outputs

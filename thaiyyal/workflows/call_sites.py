@@ -70,7 +70,10 @@ class CallSite:
         return (
             (method, target, policy) == (self.method, self.target, self.policy)
             and (self.fields is None or self.fields == arguments.keys())
-            and all(repr(arguments[name]) == repr(value) for name, value in self.constants.items())
+            and (
+                not self.constants
+                or all(repr(arguments[name]) == repr(value) for name, value in self.constants.items())
+            )
         )
 
 
@@ -278,7 +281,10 @@ def step_declaration(step: object) -> UserStepType | None:
     known = step_types.registered()
     if isinstance(step, str):
         return known.get(step)
-    return next((each for each in known.values() if each.function is step), None)
+    for each in known.values():
+        if each.function is step:
+            return each
+    return None
 
 
 def _problem_of_step(function: object) -> str:

@@ -167,7 +167,7 @@ class FunctionRun:
         gc.collect()
 
     def _run_until_idle(self) -> None:
-        with contextlib.suppress(_Abandoned):
+        try:
             self.loop.run_until_idle()
             self.activity.forgotten.report()
             main = None if self._has_returned or self._is_abandoned else self.main
@@ -177,6 +177,8 @@ class FunctionRun:
                 self.activity.is_ending = True
                 main.cancel()
                 self.loop.run_until_idle()
+        except _Abandoned:
+            pass
         if self._load_error is not None:
             raise self._load_error
         if not self.outcome and not self._mismatch and not self.open:

@@ -43,7 +43,8 @@ import itertools
 import os
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from dataclasses import dataclass
+from typing import Any, Final
 
 from thaiyyal.workflows.asyncio_rules import PYTHON
 from thaiyyal.workflows.context import WorkflowContext
@@ -57,7 +58,8 @@ session_idle_s: Final = 60.0
 """The time after which a waiting function is discarded. Its next turn is a replay."""
 
 
-class _Session(NamedTuple):
+@dataclass(slots=True)
+class _Session:
     id: str
     run: FunctionRun
     used_at: float

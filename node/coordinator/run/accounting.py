@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.cost.usage import decode_usage, encode_usage, kind_of, sum_usages
+from node.coordinator.state.cost.usage import add_usage, decode_usage, encode_usage, kind_of
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import size_of
@@ -48,5 +48,5 @@ def record_usage(
     if usage is None:
         return
     if attempt.used is not None:
-        usage = sum_usages((decode_usage(attempt.used), usage))
+        usage = add_usage(decode_usage(attempt.used), usage)
     attempt.used = encode_usage(usage)

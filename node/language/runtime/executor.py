@@ -73,7 +73,7 @@ class _WalkAborted(Exception):
         self.failure = failure
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Handover:
     """A step that `_walk` yields to its driver. The driver sends back the result, or None after a wait."""
 

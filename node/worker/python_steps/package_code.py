@@ -153,11 +153,19 @@ class PackageCode:
                 f"the package {self._pin} has no step {step.type}", code="package_missing", retryable=False
             )
         name = function_type_name(plan.steps[plan.code_step].step.raw).removeprefix(FUNCTION_PREFIX)
+        declared, log, request = (
+            declarations.registered(),
+            cast(Log, attempt.report_log),
+            cast(Any, step.data),
+        )
         try:
-            with self._module_context.apply():
-                response = self._turns.handle(
-                    declarations.registered()[name], to_plain(step.data), cast(Log, attempt.report_log)
-                )
+            if request["session"] is None:
+                with self._module_context.apply():
+                    response = self._turns.handle(declared[name], to_plain(request), log)
+            else:  # A suspended function has its own context variables, and needs only the events.
+                for event in request["events"]:
+                    event[3] = to_plain(event[3])
+                response = self._turns.handle(declared[name], request, log)
         except (Exception, SystemExit) as error:
             raise to_step_failure(error) from error
         if self._sweep is None:

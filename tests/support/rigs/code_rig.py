@@ -107,8 +107,9 @@ class CodeDriver(SagaDriver):
         if not event:
             return [c.Completed(*key, result)]
         attempt = x.attempts[program.function_segment]
-        task = task_for(ReadyAttempt(x, x, attempt, attempt.number, program), None)
-        turn = self.run_task(msgspec.structs.replace(task, resume=x.calls.turn_input(event)))
+        turn = self.run_task(
+            task_for(ReadyAttempt(x, x, attempt, attempt.number, program), None, early=event)
+        )
         early = c.EarlyTurn(x.id, attempt.segment, (), attempt.number, turn, "n", 0, event.call, event.at)
         return [c.Completed(*key, result, event_at=event.at), *([] if turn.error else [early])]
 

@@ -42,7 +42,7 @@ class HeldSignals:
 
     def calls(self) -> list[int]:
         """Return the calls whose signals are held."""
-        return sorted(held.call for _, held in self._unread())
+        return sorted(held.call for _, held in self._unread()) if self._held else []
 
     def is_held_for(self, reader: WorkflowTask) -> bool:
         """Return whether a signal that this task has requested has not reached it."""

@@ -70,7 +70,8 @@ class TaskSupervisor:
 
     def should_interrupt(self, *, is_stuck: bool, is_cancelled: bool) -> bool:
         """Return True once, when the idle function must be cancelled. `is_stuck` means that it has no open call."""
-        self._review()
+        if self._new or self._discarded:
+            self._review()
         if self._has_interrupted:
             return False
         if is_stuck:  # The function may be waiting for something that a failed task should have done.

@@ -43,6 +43,7 @@ from node.coordinator.run.retries.in_doubt_writes import repeat_expiry
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.call_history import CallEvent
 from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import decided_status, size_of, waits_for_writes
 from node.coordinator.state.flow_control.slots import key_value
@@ -165,13 +166,11 @@ class Dispatcher:
 
     def may_skip_queue(self, ready: ReadyAttempt, worker: Worker) -> bool:
         """Return whether an attempt without side effects may go to this worker, because nothing would delay it."""
-        x, program, segment, state = (
-            ready.execution,
-            ready.program,
-            ready.attempt.segment,
-            self._replica.state,
-        )
-        queue = program.queues[segment]
+        x, program, segment = ready.execution, ready.program, ready.attempt.segment
+        queue, state = program.queues[segment], self._replica.state
+        for decorator in state.extensions[TaskDecorator]:
+            if state.more[decorator.table]:
+                return False
         return not (
             x.paused is not None
             or x.is_migrating
@@ -186,7 +185,6 @@ class Dispatcher:
             or self._scheduler.quotas.limits
             or self.withholds
             or self._placement.observes_tasks
-            or any(state.more[decorator.table] for decorator in state.extensions[TaskDecorator])
         )
 
     def _start_delay(self, ready: ReadyAttempt) -> bool:
@@ -603,8 +601,8 @@ class Dispatcher:
         if due is not None:
             self._check_heartbeats_by(due)
 
-    def frame(self, ready: ReadyAttempt, now: float) -> TaskFrame:
-        """Build the task frame that is sent to the worker."""
+    def frame(self, ready: ReadyAttempt, now: float, early: CallEvent | None = None) -> TaskFrame:
+        """Build the task frame that is sent to the worker. `early` is as in `task_for`."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
         deadline = program.timeouts[segment]
         if x.deadline and program.level == 1:  # A `deadline` of version 2 lets running writes finish.
@@ -621,7 +619,7 @@ class Dispatcher:
             else state.extensions.only(ValueGuard).task_keys(state, x, ready.attempt)
         )
         size = None if program.resources[segment] is None else size_of(program, ready.attempt)
-        task = task_for(ready, deadline, state.level)
+        task = task_for(ready, deadline, state.level, early)
         for decorator in state.extensions[TaskDecorator]:
             if state.more[decorator.table]:
                 task = decorator.decorate(task, ready, state, now)

@@ -13,8 +13,9 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.leader.leadership import Leadership
@@ -23,6 +24,7 @@ from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
 from node.coordinator.leader.scheduling.scheduler import Scheduler
 from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.leader.workers.task_builder import early_number
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.calls.events import expected_event
@@ -39,7 +41,7 @@ LATE_S: Final = 5.0
 """The time after which a late turn is given up, because its worker may be gone. A normal turn follows."""
 
 
-class PendingTurn(NamedTuple):
+class PendingTurn(Struct, gc=False):
     """An early turn at a worker. `ready` is the function's attempt, and `event` is what the turn receives."""
 
     ready: ReadyAttempt
@@ -87,13 +89,10 @@ class EarlyTurns:
         attempt = x.attempts[program.function_segment]
         ready = ReadyAttempt(x, x, attempt, attempt.number, program)
         worker = self._scheduler.workers.get(attempt.node or "")  # It has the suspended function.
-        key = (x.id, attempt.segment, (), -1 - int(time * 1e6))
+        key = (x.id, attempt.segment, (), early_number(event))
         if worker is None or key in self._pending or not self._dispatcher.may_skip_queue(ready, worker):
             return False
-        assert x.calls is not None
-        frame = self._dispatcher.frame(ready, time)
-        task = replace(frame.task, attempt=key[3], resume=x.calls.turn_input(event))
-        self._unsent[worker].append(replace(frame, task=task))
+        self._unsent[worker].append(self._dispatcher.frame(ready, time, event))
         self._pending[key] = PendingTurn(ready, event, self._loop.time())
         self._proposer.delay(key, replace(report, event_at=time), size, receipt)
         self._dispatcher.metrics.record_dispatch(program, attempt, 0.0)

@@ -168,9 +168,9 @@ class ReportHandler:
             return None
         if result.error is not None or result.wait is not None or result.problems:
             return None
-        ready, event, sent_at = pending
+        ready, event = pending.ready, pending.event
         result, held_us = self._account_usage(
-            result, ready, worker, now - sent_at, time, None, is_io=outcome.is_io
+            result, ready, worker, now - pending.sent_at, time, None, is_io=outcome.is_io
         )
         ran_s = None if result.usage is None else result.usage.wall_us / 1e6
         self._dispatcher.metrics.record_result(ready.program, key[1], None, ran_s)

@@ -11,6 +11,7 @@ from node.coordinator.run.encoded_values import with_item
 from node.coordinator.run.retries.in_doubt_writes import key_suffix
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.call_history import CallEvent
 from node.coordinator.state.executions.execution import BreakpointStop, Execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import results_visible_in, steps_given
@@ -40,8 +41,13 @@ class TaskDecorator(Extension, ABC):
         """
 
 
-def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) -> Task:
-    """Return everything that a runner needs for the attempt, except the plan. `level` is the cluster feature level."""
+def task_for(
+    ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL, early: CallEvent | None = None
+) -> Task:
+    """Return everything that a runner needs for the attempt, except the plan. `level` is the cluster feature level.
+
+    `early` is the uncommitted event of an early turn (early_turns.py).
+    """
     x, scope, attempt = ready.execution, ready.scope, ready.attempt
     program = ready.program
     segment, path = attempt.segment, scope.path
@@ -68,13 +74,13 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
         x.id,
         segment,
         path,
-        attempt.number,
+        attempt.number if early is None else early_number(early),
         x.plan,
         inputs,
         x.shared if has_state else None,
         x.context,
         item,
-        x.calls.turn_input() if x.calls is not None and not path else attempt.resume,
+        x.calls.turn_input(early) if x.calls is not None and not path else attempt.resume,
         key,
         deadline_s,
         attempt.heartbeat,
@@ -83,6 +89,11 @@ def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) 
         x.has_new_inputs,
         stops,
     )
+
+
+def early_number(event: CallEvent) -> int:
+    """Return the attempt number of the early turn that receives this event."""
+    return -1 - int(event.at * 1e6)
 
 
 def _supplied_values(program: Program, stop: BreakpointStop) -> tuple[TaskBreakpoints, dict[int, bytes]]:

@@ -44,6 +44,7 @@ from node.values.references import full_size
 
 _LOCATION_CHARS_MAX: Final = 300
 _CUT_OFFS_MAX: Final = 20  # A host reports no more than this.
+_MISMATCH: Final = "the runner reported a turn that does not match the history of the function"
 _SKIPPED: Final = bytes((SegmentPhase.SKIPPED,))
 
 
@@ -54,27 +55,26 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
         return "the runner reported a turn for a step that is not a function, or a loop for a function"
     if spawn.carry is None:
         return "the runner could not replay the function" if history.session is None else None
-    count = len(history.calls) + len(turn.calls)
+    has_work = history.running or history.to_reopen or turn.received < len(history.events)
+    for step, line, _ in turn.calls:
+        if step not in program.call_segments or len(line) > _LOCATION_CHARS_MAX:
+            return _MISMATCH
+        has_work = has_work or not (turn.outcome or step in program.registrations)
+    for line, *steps, _ in turn.cut_offs:
+        if len(line) > _LOCATION_CHARS_MAX or any(
+            step and step not in program.call_segments for step in steps
+        ):
+            return _MISMATCH
+    for number, _ in turn.cancelled:
+        if not 0 <= number < len(history.calls) + len(turn.calls):
+            return _MISMATCH
     if (
         len(turn.calls) + len(turn.generated) != len(spawn.items)
         or not max(history.received, 0) <= turn.received <= len(history.events)
         or turn.outcome not in ("", "completed", "failed", "cancelled")
-        or any(
-            step not in program.call_segments or len(line) > _LOCATION_CHARS_MAX
-            for step, line, _ in turn.calls
-        )
         or len(turn.cut_offs) > _CUT_OFFS_MAX
-        or any(
-            len(line) > _LOCATION_CHARS_MAX
-            or any(step and step not in program.call_segments for step in steps)
-            for line, *steps, _ in turn.cut_offs
-        )
-        or any(not 0 <= number < count for number, _ in turn.cancelled)
     ):
-        return "the runner reported a turn that does not match the history of the function"
-    has_work = history.running or history.to_reopen or turn.received < len(history.events)
-    if not turn.outcome and not has_work:
-        has_work = any(step not in program.registrations for step, _, _ in turn.calls)
+        return _MISMATCH
     if not (has_work or (turn.outcome and not history.outcome)):
         return "the runner reported a turn after which the function cannot continue"
     return None
@@ -95,7 +95,8 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
     if t.state.level >= LEVEL_0_24:
         history.python = turn.python
     first = len(history.calls)
-    for item, after in zip(spawn.items[len(turn.calls) :], turn.generated, strict=True):
+    for index, after in enumerate(turn.generated, len(turn.calls)):
+        item = spawn.items[index]
         history.generated.append(GeneratedValues(item, after))
         history.size += full_size((item,))
         t.retain_payloads(x, item)
@@ -137,13 +138,16 @@ def _register(t: Transition, x: Execution, step: str, number: int, item: bytes) 
 
 
 def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spawn, turn: Turn) -> None:
-    for index, ((step, location, after), item) in enumerate(zip(turn.calls, spawn.items, strict=False)):
+    size = 0
+    for index, (step, location, after) in enumerate(turn.calls):
+        item = spawn.items[index]
+        size += len(item)
         call = Call(step, item, location, after)
         if spawn.keys:
             call.keys = {text: keys[index] for text, keys in spawn.keys.items() if keys[index]} or None
         history.calls.append(call)
         t.retain_payloads(x, item)
-    t.count_bytes(x, sum(map(len, spawn.items[: len(turn.calls)])))
+    t.count_bytes(x, size)
 
 
 def _cancel_calls(t: Transition, x: Execution, program: Program, history: CallHistory, turn: Turn) -> None:

@@ -87,7 +87,8 @@ def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
         return
     if saga.waits_for == PERSON and not any(blocking_writes(x, program)):
         set_wait(x, saga, "")
-    if not (saga.outcome or saga.due or any(entry.is_due for entry in saga.stopping.values())):
+    is_stopping = saga.stopping and any(entry.is_due for entry in saga.stopping.values())
+    if not (saga.outcome or saga.due or is_stopping):
         set_wait(x, saga, "")
         return
     if saga.outcome and (x.attempts or x.scopes):

@@ -102,6 +102,26 @@ def _add_meters(sums: dict[str, float], meters: Iterable[tuple[str, float]]) -> 
         sums[meter] = sums.get(meter, 0.0) + amount
 
 
+def add_usage(first: Usage, second: Usage) -> Usage:
+    """Return the same as `sum_usages` for two usages. This is faster for the turns of a workflow function."""
+    if first.meters or second.meters or len(first.occupied) != 1 or len(second.occupied) != 1:
+        return sum_usages((first, second))
+    (one,), (other,) = first.occupied, second.occupied
+    held_us = one.held_us + other.held_us
+    amounts = (
+        first.wall_us + second.wall_us,
+        first.cpu_us + second.cpu_us,
+        max(first.memory_peak_bytes, second.memory_peak_bytes),
+        first.bytes_in + second.bytes_in,
+        first.bytes_out + second.bytes_out,
+        first.calls + second.calls,
+    )
+    is_alike = (one.kind, one.size, one.is_lost) == (other.kind, other.size, other.is_lost)
+    if not is_alike or max(held_us, *amounts) > USAGE_AMOUNT_MAX:
+        return sum_usages((first, second))
+    return Usage(*amounts, (), (AttemptOccupancy(one.kind, held_us, one.size, one.is_lost),))
+
+
 def sum_usages(usages: Iterable[Usage]) -> Usage:
     """Return the sum of several usages, with the peak for memory and no input hash."""
     wall = cpu = memory = bytes_in = bytes_out = calls = 0

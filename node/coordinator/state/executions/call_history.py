@@ -98,10 +98,10 @@ class CallHistory(Struct, array_like=True):
         if self.session is not None:
             yield self.session
 
-    def turn_input(self, *expected: CallEvent) -> bytes:
+    def turn_input(self, expected: CallEvent | None = None) -> bytes:
         """Return the `resume` value of the next turn. Without a session, it has the whole history for a replay.
 
-        `expected` are events that are not committed yet.
+        `expected` is an event that is not committed yet.
         """
         first, calls, retried = max(self.received, 0), [], []
         if self.session is None:
@@ -114,10 +114,9 @@ class CallHistory(Struct, array_like=True):
                 + _encode(call.cancelled_after != NEVER)
                 for call in self.calls
             ]
-        events = [
-            b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value
-            for each in (*self.events[first:], *expected)
-        ]
+        events = []
+        for each in self.events[first:] if expected is None else (*self.events[first:], expected):
+            events.append(b"\x94" + _encode((each.kind, each.call, each.at))[1:] + each.value)
         later = (self.python, *retried) if self.python or retried else ()  # 0.23.0 accepts only four facts.
         facts = _encode((self.seed, self.started_at, self.received, self.outcome, *later))
         parts = (self.session or _NIL) + facts + array_of(calls) + array_of(events)

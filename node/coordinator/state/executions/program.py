@@ -411,7 +411,10 @@ class Program:
         plan = self.bodies[body]
         if plan.result_step is not None:
             return outputs.get(plan.result_step)
-        return next((outputs[step] for step in plan.terminals if step in outputs), None)
+        for step in plan.terminals:
+            if step in outputs:
+                return outputs[step]
+        return None
 
     def final_output(self, outputs: dict[int, bytes]) -> bytes | None:
         """Return the output of the first terminal step that has one."""

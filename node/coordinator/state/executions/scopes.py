@@ -212,7 +212,8 @@ def held_bytes(execution: Execution) -> int:
 
 def partial_body_bytes(scope: LoopBody) -> int:
     """Return the total size of the values in a loop body that has no open attempts."""
-    return sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
+    size = sum(map(len, scope.outputs.values()))
+    return size + sum(map(len, _saved_values(scope))) if scope.brought or scope.kept else size
 
 
 def paused_attempts_of(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:

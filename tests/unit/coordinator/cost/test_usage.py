@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
-from node.coordinator.state.cost.usage import DAY_S, UsageLimits, UsageTable
+from node.coordinator.state.cost.usage import DAY_S, UsageLimits, UsageTable, add_usage, sum_usages
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
 from node.features.executions.statistics.queries import GetUsage
 from node.features.executions.statistics.summary import build_usage_report
-from node.language.messages import USAGE_AMOUNT_MAX, SegmentResult, Usage
+from node.language.messages import USAGE_AMOUNT_MAX, AttemptOccupancy, SegmentResult, Usage
 from tests.unit.coordinator.plans import Machine, chain, done, failed, retrying, waits
 
 LIMITS = UsageLimits()
@@ -121,3 +122,21 @@ def test_absurd_usage_reports_cannot_overflow_the_sums():
     for _ in range(3000):
         table.add(0.0, "t", "w", Usage(USAGE_AMOUNT_MAX, USAGE_AMOUNT_MAX), LIMITS, is_first=False)
     assert build_usage_report(table.rows, GetUsage(), 1.0).total.usage.wall_us == USAGE_AMOUNT_MAX
+
+
+def test_adding_two_usages_gives_the_same_result_as_the_general_sum():
+    """Nodes of the previous release use the general sum, and replicas must agree."""
+    slot = AttemptOccupancy("", 7, None, False)
+    usual = Usage(1, 2, 3, 4, 5, 6, occupied=(slot,), input_hash="ab")
+    usages = [
+        usual,
+        Usage(60, 50, 40, 30, 20, 10, occupied=(slot,)),
+        Usage(),
+        replace(usual, cpu_us=USAGE_AMOUNT_MAX),
+        replace(usual, meters=(("tokens", 1.0),)),
+        replace(usual, occupied=(replace(slot, held_us=USAGE_AMOUNT_MAX),)),
+        replace(usual, occupied=(replace(slot, kind="large"),)),
+        replace(usual, occupied=(replace(slot, is_lost=True),)),
+    ]
+    for pair in product(usages, repeat=2):
+        assert add_usage(*pair) == sum_usages(pair)
