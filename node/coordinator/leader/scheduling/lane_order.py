@@ -28,13 +28,13 @@ class LaneOrder:
         """Return the most urgent lane, or None if none remains."""
         queues = self._queues
         while queues:
-            listed, _, queue = queues[0]
+            queue = queues[0][2]
             rank = self._rank_of_queue(queue)
             if rank is None:
                 heapq.heappop(queues)
-            elif rank != listed:
-                heapq.heapreplace(queues, (rank, id(queue), queue))
-            else:
+                continue
+            heapq.heapreplace(queues, (rank, id(queue), queue))
+            if queues[0][2] is queue:
                 return self._lanes[queue][0][2]
         return None
 
@@ -65,13 +65,13 @@ class LaneOrder:
     def _rank_of_queue(self, queue: ReadyQueue) -> Rank | None:
         lanes = self._lanes[queue]
         while lanes:
-            listed, _, lane = lanes[0]
+            lane = lanes[0][2]
             rank = self._rank_of_lane(lane)
             if rank is None:
                 self.drop(lane)
-            elif rank != listed:
-                heapq.heapreplace(lanes, (rank, id(lane), lane))
-            else:
+                continue
+            heapq.heapreplace(lanes, (rank, id(lane), lane))
+            if lanes[0][2] is lane:
                 return _with_turn(rank, queue.turn)
         return None
 
