@@ -81,6 +81,7 @@ class VaultRows:
         self._fetched: dict[str, tuple[int, Rows]] = {}
         self._fetched_rules: dict[str, tuple[str, ...]] = {}
         self._fetched_at: dict[str, float] = {}
+        self._has_fetched_data = False
         self._links: dict[str, tuple[tuple[int, int], dict[str, str]]] = {}  # with their revision
         if coordinator is not None:
             calls.serve(ROWS, self._on_rows)
@@ -140,13 +141,14 @@ class VaultRows:
         if response.index >= self._fetched.get(tenant, _NOTHING)[0]:
             self._fetched[tenant] = response.index, {(kind, name): row for kind, name, row in response.rows}
             self._fetched_rules[tenant] = response.rules
+            self._has_fetched_data |= bool(response.rows or response.rules)
 
     def holds_nothing(self) -> bool:
         """Return whether a quick check proves that no tenant has policies or linked secrets. Called per
         Python task.
         """
-        if self._fetched or self._coordinator is None:
-            return not self._fetched
+        if self._has_fetched_data or self._coordinator is None:
+            return not self._has_fetched_data
         state = self._coordinator.replica.state
         return not state.rights.texts and not state.vault.rows
 
