@@ -35,7 +35,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
@@ -303,6 +303,7 @@ class RunnerRuntime:
             flush=self._send_batch,
             stuck=lambda ticket: self._outbox.send(FromStuck(ticket)),
             stop_grace_s=self._settings.stop_grace_s,
+            around_turns=nullcontext if self._package is None else self._package.around_turns,
         )
         self._queue.put(self._io)
         return self._io

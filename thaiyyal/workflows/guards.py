@@ -181,6 +181,58 @@ def _patches() -> list[Patch]:
     ]
 
 
+def _apply(patches: Sequence[Patch]) -> list[Patch]:
+    """Apply patches, and return those that undo them."""
+    originals = [(names, {name: names[name] for name in patch}) for names, patch in patches]
+    for names, patch in patches:
+        names.update(patch)
+    return originals
+
+
+class SharedGuards:
+    """The part of `Guards` that is the same for all functions: the standard library's patches, and the timer.
+
+    Enter it around several turns to set that up only once. It affects no code outside their `Guards`. A function
+    must not start in it, because the analysis of its source needs the original functions.
+    """
+
+    check: Callable[[FrameType | None], None] | None = None  # that of the running function
+
+    def __enter__(self) -> SharedGuards:
+        self._outer, _thread.shared = _thread.shared, self
+        self._originals = _apply(_patches())
+        for owner, name, _, method in asyncio_rules.METHODS:
+            setattr(owner, name, method)
+        self._handler = self._timer = None
+        if _ALARM and threading.current_thread() is threading.main_thread():
+            self._handler = _set_handler(_ALARM, self._on_alarm)
+            self._timer = signal.setitimer(signal.ITIMER_REAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._timer is not None:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            _set_handler(_ALARM, 0 if self._handler is None else self._handler)
+            if self._timer[0]:
+                signal.setitimer(signal.ITIMER_REAL, *self._timer)
+        for names, originals in self._originals:
+            names.update(originals)
+        for owner, name, original, _method in asyncio_rules.METHODS:
+            setattr(owner, name, original)
+        _thread.shared = self._outer
+
+    def _on_alarm(self, _: int, frame: FrameType | None) -> None:
+        if self.check is not None:  # A signal that was pending at the exit must not start the timer again.
+            self.check(frame)
+
+
+class _ThreadState(threading.local):
+    shared: SharedGuards | None = None
+
+
+_thread: Final = _ThreadState()
+
+
 class Guards:
     """A context in which `loop` is the thread's running loop, and nondeterministic calls fail.
 
@@ -196,8 +248,7 @@ class Guards:
         patches: Sequence[Patch] = (),
         watch: Callable[[FrameType, str, Any], None] | None = None,
     ) -> None:
-        self._loop, self._interrupt, self._watch = loop, interrupt, watch
-        self._patches = [*_patches(), *patches]
+        self._loop, self._interrupt, self._patches, self._watch = loop, interrupt, patches, watch
         self._since: tuple[float, float] | None = None
         self._is_loading = False
 
@@ -224,15 +275,11 @@ class Guards:
         sys.set_coroutine_origin_tracking_depth(_ORIGIN_FRAMES)
         self._generator_hooks = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(self._loop.generators.setdefault, self._loop.close_generator)
-        self._originals = [(names, {name: names[name] for name in patch}) for names, patch in self._patches]
-        for names, patch in self._patches:
-            names.update(patch)
-        for owner, name, _, method in asyncio_rules.METHODS:
-            setattr(owner, name, method)
-        self._handler = self._timer = None
-        if _ALARM and threading.current_thread() is threading.main_thread():
-            self._handler = _set_handler(_ALARM, self._check)
-            self._timer = signal.setitimer(signal.ITIMER_REAL, _CHECK_EVERY_S, _CHECK_EVERY_S)
+        self._originals = _apply(self._patches) if self._patches else ()
+        shared = _thread.shared
+        self._is_alone = shared is None or shared.check is not None
+        self._shared = SharedGuards().__enter__() if shared is None or self._is_alone else shared
+        self._shared.check = self._check
         if self._watch is not None:
             self._profiler = sys.getprofile()
             sys.setprofile(self._watch)
@@ -241,25 +288,19 @@ class Guards:
     def __exit__(self, *_: object) -> None:
         if self._watch is not None:
             sys.setprofile(self._profiler if callable(self._profiler) else None)
-        outer_timer, self._timer = self._timer, None
-        if outer_timer is not None:
-            signal.setitimer(signal.ITIMER_REAL, 0)
-            _set_handler(_ALARM, 0 if self._handler is None else self._handler)
-            if outer_timer[0]:
-                signal.setitimer(signal.ITIMER_REAL, *outer_timer)
+        self._shared.check = None
+        if self._is_alone:
+            self._shared.__exit__()
         for names, originals in self._originals:
             names.update(originals)
-        for owner, name, original, _method in asyncio_rules.METHODS:
-            setattr(owner, name, original)
         sys.set_coroutine_origin_tracking_depth(self._origin_frames)
         sys.set_asyncgen_hooks(*self._generator_hooks)
         asyncio._set_running_loop(self._outer_loop)
         if self._outer_task is not None:
             asyncio._enter_task(self._outer_task.get_loop(), self._outer_task)
 
-    def _check(self, _: int, frame: FrameType | None) -> None:
-        # A signal that was pending at the exit must not start the timer again.
-        if self._timer is None or self._is_loading:
+    def _check(self, frame: FrameType | None) -> None:
+        if self._is_loading:
             return
         now = time.thread_time(), _monotonic()
         since = self._since = self._since or now

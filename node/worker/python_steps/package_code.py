@@ -42,11 +42,14 @@ from thaiyyal.host.server import HostServer
 from thaiyyal.host.shared_connections import ConnectionInstance, SharedConnection, close_all
 from thaiyyal.workflows import declarations
 from thaiyyal.workflows.function_run import FunctionRun, Log
+from thaiyyal.workflows.guards import SharedGuards
 from thaiyyal.workflows.turns import TurnHandler, session_idle_s
 
 
 class PackageCode:
     """The package of this runner. `attach` must be called before its steps run."""
+
+    around_turns: Final = SharedGuards
 
     def __init__(self, setup: PackageSetup, folder: str) -> None:
         """Import the package from `folder`. Raises `StepTypesInvalid`."""

@@ -11,13 +11,15 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from contextvars import Context
+from contextlib import AbstractContextManager, nullcontext
+from contextvars import Context, copy_context
 from types import FrameType
 from typing import Any, Final
 
 from node.feature_levels import EXTENDED_VALUES_LEVEL
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult
+from node.language.v2.steps.code import has_session
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
@@ -51,6 +53,7 @@ class IoTasks:
         flush: Callable[[], None],
         stuck: Callable[[int], None],
         stop_grace_s: float,
+        around_turns: Callable[[], AbstractContextManager[object]] = nullcontext,
     ) -> None:
         self.words: Final = words
         self.running: Final[dict[int, RunningAttempt]] = {}
@@ -61,6 +64,7 @@ class IoTasks:
         self._flush = flush
         self._stuck = stuck
         self._stop_grace_s = stop_grace_s
+        self._around_turns = around_turns
         self._flush_is_scheduled = False
 
     def run_forever(self) -> None:
@@ -100,8 +104,22 @@ class IoTasks:
             raise asyncio.CancelledError
 
     def _start(self, attempts: list[RunningAttempt]) -> None:
+        """Give each attempt a task. The turns of suspended functions never wait, so they run at once, as a batch."""
+        turns = []
         for attempt in attempts:
-            attempt.background = asyncio.Task(_Metered(self._run(attempt), attempt, self), loop=self._loop)
+            metered = _Metered(self._run(attempt), attempt, self)
+            if attempt.kind.is_turn and attempt.kind.steps_total == 1 and has_session(attempt.task.resume):
+                turns.append(metered)
+            else:
+                attempt.background = asyncio.Task(metered, loop=self._loop)
+        with self._around_turns() if turns else nullcontext():
+            for metered in turns:
+                try:
+                    copy_context().run(metered.send, None)
+                except StopIteration:
+                    pass
+                except Exception as error:  # The other turns must still run.
+                    self._loop.call_exception_handler({"message": "a turn has no result", "exception": error})
 
     def _create_task(
         self, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any

@@ -3,17 +3,20 @@
 import gc
 import re
 import signal
+import time
 
 import pytest
 
 from tests.support.findings import findings_of
 from tests.support.guide_steps import ROOT
 from tests.support.rigs.code_rig import CodeDriver
+from thaiyyal import StepFailed
 from thaiyyal.workflows import guards, registered
 from thaiyyal.workflows.definition import definition_of
 from thaiyyal.workflows.errors import WorkflowInvalid
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.function_run import FunctionRun
+from thaiyyal.workflows.turns import TurnHandler
 from thaiyyal.workflows.values import stored
 
 
@@ -202,6 +205,54 @@ def test_a_function_that_never_yields_is_interrupted(load, monkeypatch, line):
     d.begin()
     d.run()
     assert (d.root.error.code, d.root.error.message.partition(": ")[0]) == ("function_stuck", "shop.py:11")
+
+
+def test_each_turn_of_a_batch_has_its_own_guards(load, monkeypatch):
+    module = load(
+        main_with(
+            "await ctx.call(read, 1)",
+            "while text == 'stuck': limit(0.01)",
+            "if text == 'clock': getattr(time, 'time')()",
+            "return text",
+        )
+    )
+    module.limit = lambda seconds: setattr(guards, "busy_s_max", seconds)
+    monkeypatch.setattr(guards, "busy_s_max", 1000)
+    monkeypatch.setattr(guards, "_CHECK_EVERY_S", 0.01)
+    declared, turns, clock, handler = (
+        registered()["main"],
+        TurnHandler(),
+        time.time,
+        signal.getsignal(signal.SIGALRM),
+    )
+    first = {
+        "session": None,
+        "events": [],
+        "version": 2,
+        "started_at": 0,
+        "calls": [],
+        "received": -1,
+        "has_ended": False,
+    }
+
+    def turn(id, **request):
+        return turns.handle(declared, {"execution_id": id, **request}, print)
+
+    sessions = {
+        id: turn(id, **first, seed=id, inputs={"text": id})["session"] for id in ("stuck", "clock", "fine")
+    }
+    outcomes = []
+    with guards.SharedGuards():
+        for id, session in sessions.items():
+            response = turn(id, session=session, events=[[0, 0, 1.0, 1]])
+            module.limit(1000)
+            assert time.time() > 0  # The runner's own code is not affected.
+            try:
+                outcomes.append(response.get("result") or turn(id, session=response["session"], events=[]))
+            except StepFailed as failed:
+                outcomes.append(failed.code)
+    assert outcomes == ["function_stuck", "forbidden_call", "fine"]
+    assert (time.time, signal.getsignal(signal.SIGALRM)) == (clock, handler)
 
 
 def test_a_late_timer_signal_does_not_start_the_timer_again(monkeypatch):

@@ -9,7 +9,7 @@ import importlib.util
 import json
 import sys
 import textwrap
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -34,6 +34,7 @@ from thaiyyal.contract.introspection import describe_all
 from thaiyyal.contract.invocation import call_step, step_result
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.workflows import declarations
+from thaiyyal.workflows.guards import SharedGuards
 from thaiyyal.workflows.turns import TurnHandler
 
 PRELUDE = """\
@@ -138,7 +139,10 @@ class CodeDriver(SagaDriver):
     def _call(self, name, data, task, exact):
         if name.startswith("code:"):
             declared = declarations.registered()[name.removeprefix("code:")]
-            response = self.turns.handle(declared, data, lambda stream, text, fields: self.logs.append(text))
+            with nullcontext() if data["session"] is None else SharedGuards():  # as in a runner
+                response = self.turns.handle(
+                    declared, data, lambda stream, text, fields: self.logs.append(text)
+                )
             if self.replays:
                 self.turns.discard_idle(0)
             return response

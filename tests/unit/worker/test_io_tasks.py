@@ -7,6 +7,8 @@ import queue
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import nullcontext
+from contextvars import ContextVar
 from typing import Any
 
 import pytest
@@ -39,7 +41,9 @@ class Harness:
         self.words = memoryview(bytearray(PAGE_BYTES)).cast("Q")
         self._outbox = outbox
         plan = compile_plan(load(b'{"nodes":[{"id":"it","type":"number","data":{"value":1}}]}'))
-        self._loaded = LoadedPlan(plan, [SegmentKind(True, "it", "number", 1, 1)])
+        kinds = [SegmentKind(True, "it", "number", 1, 1, is_turn=is_turn) for is_turn in (False, True)]
+        self._loaded = LoadedPlan(plan, kinds)
+        self.batches = 0
         self.io = IoTasks(
             self.loop,
             words=self.words,
@@ -51,9 +55,14 @@ class Harness:
             flush=self.flushed.set,
             stuck=self.stuck.put,
             stop_grace_s=0.05,
+            around_turns=self._count_batch,
         )
         self._thread = threading.Thread(target=self.loop.run_forever)
         self._thread.start()
+
+    def _count_batch(self) -> nullcontext[None]:
+        self.batches += 1
+        return nullcontext()
 
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop."""
@@ -80,6 +89,20 @@ class Harness:
         attempt = RunningAttempt(ticket, wall_s, task, self._loaded, self._outbox, SETTINGS, self.words)
         self.io.start([attempt])
         return attempt
+
+    def start_turns(self, inputs: dict[int, bytes], segment: Callable[[], Awaitable[SegmentResult]]) -> None:
+        """Start one turn for each ticket and `CallHistory.turn_input`, all in one message."""
+        self.segments |= dict.fromkeys(inputs, segment)
+        tasks = {
+            ticket: Task("e", 1, (), 1, b"", {}, None, None, None, each, "", None)
+            for ticket, each in inputs.items()
+        }
+        self.io.start(
+            [
+                RunningAttempt(ticket, 100.0, task, self._loaded, self._outbox, SETTINGS, self.words)
+                for ticket, task in tasks.items()
+            ]
+        )
 
     def next_end(self) -> tuple[int, Any]:
         ticket, outcome, _ = self.ended.get(timeout=WAIT_S)
@@ -199,3 +222,19 @@ def test_only_the_turns_of_a_task_count_as_its_cpu_time(harness: Harness):
     assert outcome == DONE
     assert 100 < cpu_us < 90_000
     assert harness.words[LOOP_TICKET] == 0
+
+
+def test_the_turns_of_suspended_functions_run_as_one_batch_without_tasks(harness: Harness):
+    variable, seen = ContextVar("variable", default=0), []
+
+    async def turn() -> SegmentResult:
+        seen.append((harness.words[LOOP_TICKET], asyncio.current_task() is not None, variable.get()))
+        variable.set(1)
+        return DONE
+
+    first, suspended = b"\x94\xc0", b"\x94\xa1s"
+    harness.withdrawn.add(3)
+    harness.start_turns({1: first, 2: suspended, 3: suspended, 4: suspended}, turn)
+    assert [harness.next_end() for _ in range(3)] == [(2, DONE), (4, DONE), (1, DONE)]
+    assert (harness.batches, seen) == (1, [(2, False, 0), (4, False, 0), (1, True, 0)])
+    assert harness.flushed.wait(WAIT_S)
