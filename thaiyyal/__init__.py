@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from thaiyyal import _aliases
@@ -103,15 +104,20 @@ __all__ = [
     "workflow",
 ]
 __all__ += _aliases.EXPORTED
+_EXPORTED = globals().pop("__all__")  # `__getattr__` provides it.
+_FROM_CONTEXT = ("Decision", "WorkflowContext")
 
 sys.meta_path.append(_aliases.AliasImporter())
 
 
 def __getattr__(name: str) -> Any:
     """Import the client on first use, so that a runner that only loads step types does not import aiohttp."""
-    if name in ("Decision", "WorkflowContext"):
+    if name == "__all__":  # A step package may lack aiohttp, and then `import *` omits the client.
+        has_client = find_spec("aiohttp") is not None
+        return [each for each in _EXPORTED if has_client or each in globals() or each in _FROM_CONTEXT]
+    if name in _FROM_CONTEXT:
         return getattr(import_module("thaiyyal.workflows.context"), name)
-    if name in __all__:
+    if name in _EXPORTED:
         from thaiyyal import client
 
         return getattr(client, name)

@@ -34,7 +34,6 @@ import socket
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -97,7 +96,7 @@ from node.worker.runtime.attempts import (
     capture_logging,
     capture_output,
 )
-from node.worker.runtime.background_loop import BackgroundLoop
+from node.worker.runtime.background_loop import BackgroundLoop, StepThreads
 from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
@@ -175,7 +174,7 @@ class RunnerRuntime:
     def _new_event_loop(self) -> asyncio.AbstractEventLoop:
         loop = None if self._package is None else self._package.loop
         loop = loop or (SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop())
-        loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+        loop.set_default_executor(StepThreads(THREADS_MAX))
         self._reaper.defer_to_loop(loop)
         return loop
 
@@ -554,6 +553,10 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
         assert cause is not None
         return error_result(msgspec.structs.replace(cause, in_doubt=True))
     code, message = "internal", f"the runner failed: {type(error).__name__}: {error}"
+    if isinstance(error, asyncio.CancelledError):
+        message = "the step raised CancelledError without being stopped; it may have awaited a cancelled task"
+        failure = make_task_error(attempt.kind, "step_failed", message, type="CancelledError")
+        return error_result(msgspec.structs.replace(failure, in_doubt=attempt.has_started_write))
     if isinstance(error, DataErased):
         erased = make_task_error(attempt.kind, "erased", str(error))
         return error_result(msgspec.structs.replace(erased, retryable=False))

@@ -17,6 +17,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar, copy_context
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from node import clocks
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
 
 HEARTBEAT_INTERVAL_S: Final = 0.05  # Faster heartbeats are merged, and the latest details win.
 FIELD_BYTES_MAX: Final = 1024  # per field of a log line
+THREADS_PER_ATTEMPT_MAX: Final = 16
 IO_THREAD: Final = "io"  # name of the thread that runs I/O tasks
 
 _wait_lock: Final = threading.Lock()
@@ -144,6 +146,7 @@ class RunningAttempt:
         # In a sandbox: the descriptors that it has connected, and their source address tags.
         self.sockets: dict[int, str] = {}
         self.meters: dict[str, float] = {}
+        self.threads: set[Future[Any]] = set()  # its unfinished calls in `StepThreads`
         self._outbox = outbox
         self._settings = settings
         self._words = words
@@ -169,6 +172,10 @@ class RunningAttempt:
     def has_started_write(self, has_started: bool) -> None:
         self._has_started_write = has_started
         self._words[CPU_WRITING] = self.ticket if has_started else 0
+
+    @cached_property
+    def free_threads(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(THREADS_PER_ATTEMPT_MAX)
 
     @property
     def is_late(self) -> bool:

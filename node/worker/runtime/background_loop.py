@@ -9,7 +9,7 @@ import asyncio
 import os
 import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextvars import Context
 from typing import Any, TypeVar
 
@@ -29,6 +29,23 @@ def run_loop(loop: asyncio.AbstractEventLoop) -> None:
             return loop.run_forever()
         except (SystemExit, KeyboardInterrupt) as error:
             exit_if_forked(pid, error)
+
+
+class StepThreads(ThreadPoolExecutor):
+    """The threads of `asyncio.to_thread`. An attempt gets only a share of them, in case its calls hang."""
+
+    def submit(self, function: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+        attempt, submit = current_attempt.get(None), super().submit
+        if not isinstance(attempt, RunningAttempt) or not attempt.kind.python_steps or attempt.is_over:
+            return submit(function, *args, **kwargs)
+
+        async def run() -> _T:
+            async with attempt.free_threads:
+                attempt.threads.add(call := submit(function, *args, **kwargs))
+                call.add_done_callback(attempt.threads.discard)
+                return await asyncio.wrap_future(call)
+
+        return asyncio.run_coroutine_threadsafe(run(), asyncio.get_running_loop())
 
 
 class BackgroundLoop:
@@ -56,6 +73,8 @@ class BackgroundLoop:
 
         loop = self.running_loop()
         loop.call_soon_threadsafe(loop.create_task, run())
+        if done.exception() and attempt.stop and attempt.threads:
+            wait(attempt.threads.copy())  # If they hang, the node kills this process.
         return done.result()
 
     def running_loop(self) -> asyncio.AbstractEventLoop:

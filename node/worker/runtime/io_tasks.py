@@ -11,7 +11,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import Context, copy_context
 from types import FrameType
 from typing import Any, Final
@@ -71,7 +71,15 @@ class IoTasks:
         """Run the loop. Call this on the main thread."""
         signal.signal(_INTERRUPT, self._on_interrupt)
         self._loop.set_task_factory(self._create_task)
+        asyncio.all_tasks = self._own_tasks
         run_loop(self._loop)
+
+    def _own_tasks(self, loop: asyncio.AbstractEventLoop | None = None) -> set[asyncio.Task[Any]]:
+        """Replace `asyncio.all_tasks`, so that a step cannot cancel or await the tasks of other attempts."""
+        own, tasks = current_attempt.get(None), asyncio.tasks.all_tasks(loop)
+        if (loop or asyncio.get_running_loop()) is not self._loop:
+            return tasks
+        return {each for each in tasks if getattr(each.get_coro(), "_attempt", None) is own}
 
     def start(self, attempts: list[RunningAttempt]) -> None:
         """Start the attempts. May be called from any thread."""
@@ -151,6 +159,9 @@ class IoTasks:
             outcome = await self._run_segment(attempt)
         except BaseException as error:  # CancelledError too: this task ends here either way
             outcome = error
+        while attempt.stop and attempt.threads:  # It has not stopped until they end, and may get stuck.
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(_CHECK_INTERVAL_S)
         del self.running[attempt.ticket]
         attempt.background = None
         cpu_ns = attempt.cpu_ns + time.thread_time_ns() - attempt.resumed_cpu_ns

@@ -117,7 +117,10 @@ class SegmentExecutor:
         except LoadError as error:
             raise DefinitionInvalid(error.text) from error
         async_segments = plan.async_segments
-        needs_modules = any(self._is_python(each.step) for each in plan.steps)
+        needs_modules = bool(self._services.step_types) and any(
+            self._is_python(each.step) and python_name(each.step, plan.level) not in package_of
+            for each in plan.steps
+        )
         kinds, synchronous = [], set()
         for segment in plan.segments:
             last, is_io = plan.steps[segment.steps[-1]], segment.index in async_segments

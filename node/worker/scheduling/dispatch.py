@@ -126,7 +126,7 @@ class Dispatch(msgspec.Struct, eq=False):
         result = error_result(error)
         if ran_s is not None:
             result = msgspec.structs.replace(result, usage=Usage(wall_us=int(ran_s * 1e6)))
-        return TaskOutcome(*self.key, _encode(result))
+        return TaskOutcome(*self.key, _encode(result), is_io=self.is_io)
 
     def lost(self, code: LostCode, reason: str, *, started: bool, at_fault: bool = False) -> TaskOutcome:
-        return TaskOutcome(*self.key, None, AttemptLoss(code, reason, started, at_fault))
+        return TaskOutcome(*self.key, None, AttemptLoss(code, reason, started, at_fault), self.is_io)

@@ -70,8 +70,45 @@ async def occupy() -> int:
     return len(data)
 """
 CODE = """
-import mmap
-from thaiyyal import WorkflowContext, step_type, workflow
+import asyncio, importlib.util, mmap, os, time
+from thaiyyal import *
+
+@step_type("finds", effect="read")
+def finds(name: str) -> bool:
+    return importlib.util.find_spec(name) is not None
+
+@workflow("library")
+async def library(ctx: WorkflowContext, name: str) -> bool:
+    return await ctx.call(finds, name=name)
+
+@step_type("misbehave", effect="write")
+async def misbehave(how: str) -> int:
+    if how == "cancels_itself":
+        raise asyncio.CancelledError
+    if how == "hangs":
+        await asyncio.gather(*(asyncio.to_thread(time.sleep, 600) for _ in range(100)))
+    await asyncio.sleep(0.3)
+    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+        task.cancel()
+    return 0
+
+@step_type("pay", effect="write")
+async def pay() -> int:
+    for _ in range(6):
+        await asyncio.gather(asyncio.to_thread(time.sleep, 0.1), asyncio.sleep(0.1))
+    return os.getpid()
+
+@workflow("beside")
+async def beside(ctx: WorkflowContext, how: str) -> list:
+    async def bad() -> str:
+        try:
+            return str(await ctx.with_policy(timeout_s=1, retry={"max_attempts": 1}).call(misbehave, how=how))
+        except CallFailed as error:
+            return error.code
+
+    good = ctx.with_policy(timeout_s=10, retry={"max_attempts": 1})
+    outcome, pid = await asyncio.gather(bad(), good.call(pay))
+    return [outcome, pid == await good.call(pay)]
 
 @step_type("allocate", effect="pure")
 def allocate() -> int:
@@ -169,6 +206,26 @@ def test_a_merged_step_resumes_only_from_its_own_heartbeat(node: EmbeddedNode) -
 def test_a_call_of_a_code_workflow_gets_the_memory_that_it_reserves(node: EmbeddedNode) -> None:
     assert run(node, "heavy", reserves=False)["status"] == "failed"
     assert run(node, "heavy", reserves=True).get("final_output") == 2500 << 20
+
+
+def test_a_call_of_a_code_workflow_does_not_see_the_libraries_of_the_node(node: EmbeddedNode) -> None:
+    assert run(node, "library", name="yaml")["final_output"] is False
+
+
+@pytest.mark.parametrize(
+    ("how", "outcome", "may_keep_runner"),
+    [
+        ("cancels_all", "0", True),
+        ("cancels_itself", "step_failed", True),
+        ("hangs", "timeout", False),
+    ],
+)
+def test_an_async_step_does_not_harm_the_write_beside_it(
+    node: EmbeddedNode, how: str, outcome: str, may_keep_runner: bool
+) -> None:
+    ended = run(node, "beside", how=how)
+    assert ended.get("final_output", [None])[0] == outcome, ended
+    assert may_keep_runner or not ended["final_output"][1]
 
 
 def test_a_step_that_exceeds_its_reservation_is_killed(node: EmbeddedNode) -> None:

@@ -110,7 +110,7 @@ class ReportHandler:
             handed = worker.dispatched.get(key) if worker is not None else None
             entry = charged.get(key) if charged else None
             lost_us = 0
-            if outcome.lost is not None and outcome.lost.started and worker is not None:
+            if outcome.lost is not None and outcome.lost.started and not outcome.is_io:
                 lost_us = self.count_lost(worker, key, entry)
             ready = self._assignments.release(worker_id, key)
             details, silent = None, False
@@ -186,7 +186,7 @@ class ReportHandler:
         if worker is None or ready is None or self._replica.state.level < COST_LEVEL:
             return 0
         size = size_of(ready.program, ready.attempt)
-        if ready.program.awaits[key[1]] and size is None:
+        if size is None and ready.program.may_only_wait(key[1], is_adopted=key not in worker.dispatched):
             return 0
         held_s = self._loop.time() - worker.dispatched.get(key, (worker.since,))[0]
         if entry is not None and size is not None:

@@ -322,6 +322,10 @@ class Program:
         self.costs_s[segment] = cost_s
         self.awaits[segment] = is_io
 
+    def may_only_wait(self, segment: int, *, is_adopted: bool) -> bool:
+        """Return whether a task is async, or is an earlier leader's and of a kind that this one has not seen end."""
+        return self.awaits[segment] or (is_adopted and self.occupies_s[segment] == UNKNOWN_OCCUPIED_S)
+
     def record_occupancy(self, segment: int, occupied_s: float) -> float:
         """Record how long a task occupied its slot or its resources, and return the time to charge."""
         occupied_s += OVERHEAD_S

@@ -192,3 +192,16 @@ def test_attempt_time_and_node_time_are_split_at_midnight(tmp_path):
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)
 
     play(tmp_path, {"slot": Step(150)}, scene)
+
+
+def test_a_lost_attempt_of_an_earlier_leader_is_not_charged_if_it_may_be_async(tmp_path):
+    async def scene(cluster):
+        cluster.add("a", NODE)
+        await cluster.start("slot", tenant="lost")
+        await asyncio.sleep(14)
+        cluster.leader.scheduler.workers["a"].dispatched.clear()  # as after an adoption
+        cluster.leader.roster.detach("a", "it is gone")
+        await asyncio.sleep(1)
+        assert not any(row.lost for row in cluster.rig.engine.state.usage.rows.values())
+
+    play(tmp_path, {"slot": Step(100)}, scene)
