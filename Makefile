@@ -1,9 +1,9 @@
-# The two main commands need only Python 3.11+, git and make:
+# The two main commands need only Python 3.15+, git and make:
 #   make run     a node, a real workflow on it, its result; stays up until Ctrl-C   (make run ONCE=1 ends after the result)
 #   make test    static checks and all tests except the slow ones, in at most 15 minutes
 SHELL := /bin/bash
 # Prefer the first optimized Python build on the PATH. The search runs once, and only when PYTHON is needed.
-PYTHON ?= $(eval PYTHON := $$(shell for p in $$$$(type -ap python3.11 python3.12 python3.13 python3); do \
+PYTHON ?= $(eval PYTHON := $$(shell for p in $$$$(type -ap python3.15 python3); do \
 	$$$$p -I node/interpreter.py 2>/dev/null; done | sort -s -n -k 1,1 | head -n 1 | cut -d " " -f 2-))$(PYTHON)
 VENV ?= .venv
 BIN := $(VENV)/bin
@@ -22,7 +22,7 @@ help:
 
 # Create the virtual environment. It is recreated if its Python has been removed, because it is then unusable.
 $(VENV)/bin/python:
-	@if [ -z "$(PYTHON)" ]; then echo "Thaiyyal Node needs Python 3.11 or newer (python3 here: $$(python3 --version 2>&1)); install it, or say which: make run PYTHON=/path/to/python3.11"; exit 1; fi
+	@if [ -z "$(PYTHON)" ]; then echo "Thaiyyal Node needs Python 3.15 or newer (python3 here: $$(python3 --version 2>&1)); install it, or say which: make run PYTHON=/path/to/python3.15"; exit 1; fi
 	@echo "making $(VENV) with $$($(PYTHON) --version), $(PYTHON)"
 	@$(PYTHON) -m venv $$([ ! -e $(VENV)/pyvenv.cfg ] || echo --clear) $(VENV) || { rm -f $@; echo "the venv module is missing: on Debian and Ubuntu, apt-get install python3-venv"; exit 1; }
 

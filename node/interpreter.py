@@ -67,7 +67,7 @@ def interpreter_facts() -> dict[str, str | bool]:
     }
 
 
-if __name__ == "__main__" and sys.version_info >= (3, 11):
+if __name__ == "__main__" and sys.version_info >= (3, 15):
     # A lower rank is better. Without ensurepip, no venv can be created (Debian: python3-venv).
     rank = 2 if find_spec("ensurepip") is None else 0 if interpreter_facts()["fast"] else 1
     print(rank, sys.executable)
