@@ -78,7 +78,7 @@ class RootGroup(CommandGroup):
             return super().invoke(ctx)
         except BrokenPipeError:
             raise _OutputClosed from None
-        except (click.ClickException, click.exceptions.Exit, click.Abort):
+        except click.ClickException, click.exceptions.Exit, click.Abort:
             raise
         except Exception as error:
             return _report_client_error(error)
@@ -135,7 +135,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     try:
         status = _run(arguments)
         sys.stdout.flush()
-    except (_OutputClosed, BrokenPipeError):
+    except _OutputClosed, BrokenPipeError:
         _discard_stdout()
         status = exits.OK
     except OSError as error:
@@ -187,7 +187,7 @@ def _run(arguments: Sequence[str] | None) -> int:
         return error.exit_code
     except SystemExit as ended:
         return ended.code if isinstance(ended.code, int) else exits.OK
-    except (_OutputClosed, BrokenPipeError):
+    except _OutputClosed, BrokenPipeError:
         raise
     except Exception as error:
         return _report_client_error(error)

@@ -240,7 +240,7 @@ def decode_datagram(plain: bytes) -> tuple[list[DatagramMessage], int]:
     """
     try:
         messages, unknown = _datagram.decode(plain), 0
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         messages, unknown = _decode_parts(plain)
     for message in messages:
         if isinstance(message, Alive | PingReq):

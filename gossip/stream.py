@@ -102,7 +102,7 @@ class TcpStreams:
                 if response is not None:
                     _write_frame(writer, response)
                     await writer.drain()
-        except (OSError, EOFError, StreamFailed):
+        except OSError, EOFError, StreamFailed:
             # The client disconnected, timed out (TimeoutError is an OSError), or sent an invalid frame.
             self.refused += 1
         finally:

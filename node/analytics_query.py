@@ -20,13 +20,11 @@ from __future__ import annotations
 
 import math
 from functools import cache
-from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar, get_args
+from typing import Annotated, Any, ClassVar, Final, Protocol, get_args
 
 from msgspec import Struct
 
 from node.json_fields import After, Count, Doc, Internal, OmitIfEmpty, Timestamp, schema_name
-
-A = TypeVar("A")
 
 query_s_max: Final = 30.0
 """The time after which a query's process is killed."""
@@ -44,7 +42,7 @@ class AnalyticsTables(Protocol):
         """
 
 
-class AnalyticsQuery(Struct, Generic[A], frozen=True, tag=True, tag_field="inquiry"):
+class AnalyticsQuery[A](Struct, frozen=True, tag=True, tag_field="inquiry"):
     """A read-only query on the analytics tables, which is safe to retry."""
 
     s_max: ClassVar[float] = query_s_max
@@ -154,7 +152,7 @@ class Freshness(Struct, frozen=True):
     withheld: Internal[tuple[WithheldValue, ...]] = ()
 
 
-class AnalyticsResult(Struct, Generic[A], frozen=True):
+class AnalyticsResult[A](Struct, frozen=True):
     """The result of an analytics query, with its freshness."""
 
     value: A

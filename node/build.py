@@ -22,7 +22,7 @@ def build() -> dict[str, str]:
     here = Path(__file__)
     try:
         found: dict[str, str] = json.loads(here.with_name(BUILD_FILE).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ask_git(here.parents[1])
     return found
 
@@ -34,7 +34,7 @@ def ask_git(root: Path) -> dict[str, str]:
     try:
         commit = _git(root, "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")
         return {"commit": commit, "date": _git(root, "log", "-1", "--format=%cI")}
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return {}
 
 

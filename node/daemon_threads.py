@@ -6,12 +6,10 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def run_in_daemon_thread(work: Callable[[], T]) -> T:
+async def run_in_daemon_thread[T](work: Callable[[], T]) -> T:
     """Run `work` in its own thread, so that a hang blocks neither the loop's executor nor the exit of the process."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[T] = loop.create_future()

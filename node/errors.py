@@ -31,7 +31,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,7 +260,6 @@ class OutcomeUnknown(ThaiyyalError):
     http_status = 503
 
 
-_E = TypeVar("_E", bound=ThaiyyalError)
 _LOCATION_FIELDS: Final = ("last_event", "exact_until", "position")
 
 
@@ -272,7 +271,7 @@ def error_location(error: ThaiyyalError) -> dict[str, int | None]:
     return {name: vars(error)[name] for name in _LOCATION_FIELDS if name in vars(error)}
 
 
-def without_frames(error: _E) -> _E:
+def without_frames[E: ThaiyyalError](error: E) -> E:
     """Clear the tracebacks of an error that is returned as a result, and return the error.
 
     An error and its frames form a reference cycle that only the garbage collector can free. Under a flood of rejected

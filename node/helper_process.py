@@ -22,14 +22,13 @@ import socket
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from subprocess import DEVNULL, Popen
-from typing import Final, Generic, Literal, Self, TypeVar
+from typing import Final, Literal, Self, TypeVar
 
 from node.descriptors import open_process
 from node.errors import TooLarge, Unavailable
 from node.framing import FrameTooLarge, receive_frame
 
 T = TypeVar("T")
-H = TypeVar("H", bound="SupervisedHelper")
 
 Detach = Literal["session", "group"] | None
 """Gives a child its own session or process group, so that Ctrl-C does not reach it.
@@ -301,7 +300,7 @@ class SupervisedHelper:
             try:
                 async with self.job() as process:
                     return await job(process)
-            except (EOFError, ConnectionError):
+            except EOFError, ConnectionError:
                 on_lost()
                 if is_new:
                     raise EOFError from None
@@ -321,7 +320,7 @@ class SupervisedHelper:
         try:
             async with asyncio.timeout(START_S_MAX):
                 await process.ready()
-        except (TimeoutError, EOFError):
+        except TimeoutError, EOFError:
             raise Unavailable("the helper process failed to start; see the node's log") from None
         return process
 
@@ -335,7 +334,7 @@ async def temporary_helper(module: str) -> AsyncIterator[HelperProcess]:
     await helper.stop()
 
 
-class HelperPool(Generic[H]):
+class HelperPool[H: "SupervisedHelper"]:
     """Reuses idle helpers, and creates one when all are busy. The caller limits the number of concurrent leases."""
 
     def __init__(self, create: Callable[[], H]) -> None:

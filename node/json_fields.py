@@ -23,7 +23,6 @@ from typing import Annotated, Any, Final, TypeVar
 from msgspec import Struct
 
 T = TypeVar("T")
-S = TypeVar("S", bound=Struct)
 
 
 class Schema:
@@ -131,7 +130,7 @@ def schema_name(name: str, **keywords: Any) -> Callable[[type[T]], type[T]]:
     return register
 
 
-def from_fields(kind: type[S], /, *sources: object, **given: Any) -> S:
+def from_fields[S: Struct](kind: type[S], /, *sources: object, **given: Any) -> S:
     """Build a struct. A field that is not given is copied from the first source with an attribute of that name."""
     for source in sources:
         for name in kind.__struct_fields__:

@@ -46,7 +46,7 @@ def load_site(data_dir: Path) -> Site | None:
         return Site(checked_region(stored["region"]), stored.get("witness") is True)
     except FileNotFoundError:
         return NO_SITE
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise SiteDamaged(
             f'{path} is damaged. It must contain one line: {{"region": "NAME"}}, or for a witness '
             '{"region": "NAME", "witness": true}. To see this node\'s region and role, run `thaiyyal-node '

@@ -377,7 +377,7 @@ def _argument_reader(function: Callable[..., Any]) -> Callable[..., dict[str, An
     return read
 
 
-def _outside_event_loop(function: Callable[[], T]) -> T:
+def _outside_event_loop[T](function: Callable[[], T]) -> T:
     """Call a function that runs an event loop. In an async test, that needs another thread."""
     if asyncio._get_running_loop() is None:
         return function()

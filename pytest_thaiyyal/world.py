@@ -7,7 +7,7 @@ import itertools
 import random
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pytest
 
@@ -22,15 +22,13 @@ from node.features import schema
 from node.language.messages import SegmentResult, StepError, Task
 from pytest_thaiyyal.mocks import fail
 
-T = TypeVar("T")
-
 START: Final = 1_893_456_000.0
 """The time at which every test starts: 2030-01-01 00:00 UTC."""
 tasks_max: Final = 50_000
 """The most tasks that run before control returns to the test. More indicate an endless loop."""
 
 
-def complete(coroutine: Coroutine[Any, Any, T]) -> T:
+def complete[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends. This needs no event loop, so it also works inside an async test."""
     try:
         coroutine.send(None)

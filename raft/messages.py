@@ -209,7 +209,7 @@ def decode_known_messages(frame: bytes) -> tuple[list[Message], int]:
     """
     try:
         return _decoder.decode(frame), 0
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         pass  # rare: decode the messages one by one below
     known: list[Message] = []
     unknown = 0

@@ -244,7 +244,7 @@ class TcpTransport:
                     await asyncio.get_running_loop().create_connection(
                         lambda protocol=protocol: protocol, host, int(port), ssl=self._client_tls
                     )
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 await asyncio.sleep(delay)
                 delay = min(delay * 2, self._reconnect_max_s)
                 continue
@@ -342,7 +342,7 @@ class _FrameProtocol(asyncio.Protocol):
     def _accept_hello(self, frame: bytes) -> bool:
         try:
             hello = _hello_decoder.decode(frame)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             hello = None
         if hello is None or not self._owner.accepts(hello):
             self._owner.frames_refused += 1

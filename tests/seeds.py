@@ -8,13 +8,10 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 import pytest
 
 VARIABLE = "FRESH_SEED"
-
-T = TypeVar("T")
 
 
 def fresh_seed() -> int:
@@ -24,7 +21,7 @@ def fresh_seed() -> int:
     return seed
 
 
-def some(cases: Sequence[T], count: int) -> list[T]:
+def some[T](cases: Sequence[T], count: int) -> list[T]:
     """Return `count` of many similar, expensive cases, chosen anew for each run. A soak run gets all of them."""
     if os.environ.get("THAIYYAL_SOAK") or len(cases) <= count:
         return list(cases)

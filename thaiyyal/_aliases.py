@@ -13,7 +13,7 @@ from functools import wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Final, ParamSpec, TypeVar, cast
 
 MOVED: Final = {
     "access": "api.access.control",
@@ -438,7 +438,7 @@ def add_old_names(released: str, namespace: dict[str, object]) -> None:
             namespace[old] = namespace[new]
 
 
-class RenamedField(Generic[_T]):
+class RenamedField[T]:
     """The current name of a dataclass field in `FIELDS`.
 
     The field is still declared under its old name, because that is its key in the API and in `dataclasses.asdict`.
@@ -448,7 +448,7 @@ class RenamedField(Generic[_T]):
         [self._field] = [old for old, new in FIELDS[owner.__name__].items() if new == name]
 
     def __get__(self, instance: object, owner: type | None = None) -> _T:
-        return cast(_T, self if instance is None else getattr(instance, self._field))
+        return cast(T, self if instance is None else getattr(instance, self._field))
 
 
 class OldName:

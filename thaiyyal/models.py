@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from thaiyyal._aliases import RenamedField
 from thaiyyal._transport.decoding import decode, decode_all, json_key
@@ -14,8 +14,6 @@ Status = Literal[
     "queued", "running", "waiting", "paused", "cancelling", "completed", "failed", "cancelled", "terminated"
 ]
 TERMINAL: Final = frozenset({"completed", "failed", "cancelled", "terminated"})
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,7 +300,7 @@ class WaitTimeout(ClientError):
         self.execution = execution
 
 
-def known(kind: type[T], item: Mapping[str, Any]) -> T:
+def known[T](kind: type[T], item: Mapping[str, Any]) -> T:
     """Build a dataclass from the matching keys, without conversion. Only programs for earlier releases use this."""
     names = kind.__dataclass_fields__  # type: ignore[attr-defined]
     return kind(**{name: value for name, value in item.items() if name in names})

@@ -304,7 +304,7 @@ def registered() -> Mapping[str, UserStepType]:
 
 
 @overload
-def step_type(name: _F, /) -> _F: ...
+def step_type[F: Callable[..., Any]](name: _F, /) -> _F: ...
 @overload
 def step_type(
     name: str | None = None, /, *, effect: Effect = "write", repeatable: bool = False

@@ -19,7 +19,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection,
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
@@ -29,8 +29,6 @@ from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
 from thaiyyal.step_types import StepFailed, describe
-
-_C = TypeVar("_C", bound=Connection)
 
 
 @dataclass(kw_only=True)
@@ -107,7 +105,7 @@ class _AllowlistGuard:
 
 
 @asynccontextmanager
-async def opened(connection: _C, *, allowed: Collection[str] | None = None) -> AsyncIterator[_C]:
+async def opened[C: Connection](connection: C, *, allowed: Collection[str] | None = None) -> AsyncIterator[C]:
     """Open a connection for the duration of the block, or raise `ConnectionFailed`.
 
     `allowed` lists each `host:port` and folder that it may reach. None allows everything.
@@ -174,7 +172,7 @@ class Reading:
         taken, self._taken = self._taken, []
         await asyncio.gather(*filter(inspect.isawaitable, [each.ack() for each in taken if each.ack]))
 
-    async def _read(self, events: AsyncGenerator[Any, None], has_positions: bool) -> None:
+    async def _read(self, events: AsyncGenerator[Any], has_positions: bool) -> None:
         try:
             async with aclosing(events):
                 async for yielded in events:

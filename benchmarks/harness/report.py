@@ -69,7 +69,7 @@ def _commit() -> str:
             text=True,
             check=True,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return done.stdout.strip()
 
@@ -102,7 +102,7 @@ def descendants_of(pid: int) -> list[int]:
     """Return the pids of all descendants. A node's runners are children of the process that they were forked from."""
     try:
         return [each for child in children_of(pid) for each in (child, *descendants_of(child))]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
 
 

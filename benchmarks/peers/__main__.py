@@ -176,7 +176,7 @@ def main() -> None:
     settings["python_of_nodes"] = python_of_nodes()
     try:
         report = uvloop.run(run_all(systems, settings))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         raise SystemExit("interrupted: the same command goes on from here") from None
     table = ratios.ratio_table(report) if chosen.ratios else table_of(report, systems)
     print(table)

@@ -6,7 +6,7 @@ import difflib
 import shlex
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from rich.text import Text
@@ -27,7 +27,6 @@ from cli.ui.output import (
 from thaiyyal.api.analytics.queries import Analytics, JsonObject, Period
 from thaiyyal.client import ApiError, ClientError
 
-T = TypeVar("T")
 Gaps = Sequence[Mapping[str, str]]
 
 _STALE_AFTER: Final = timedelta(minutes=1)
@@ -59,7 +58,7 @@ def period_options(command: Command) -> Command:
     return option_group(*options)(command)
 
 
-def call_analytics(addresses: list[str], request: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:
+def call_analytics[T](addresses: list[str], request: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:
     """Call the analytics API, and reword its errors for the command line."""
     try:
         return call_node(addresses, lambda client: request(client.analytics))

@@ -18,7 +18,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple, TypeVar
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -26,8 +26,6 @@ from msgspec import Meta, Struct
 from cli.common import exits
 from thaiyyal.api.analytics.files import AnalyticsFiles, TableFile, TableFiles
 from thaiyyal.errors import ApiError, Unreachable
-
-T = TypeVar("T")
 
 MANIFEST_FILE: Final = "_valid.json"
 WORK_FOLDER: Final = "_thaiyyal"
@@ -297,7 +295,7 @@ def _describe_source(cluster_id: str, tenant: str | None) -> str:
     return f"{'all tenants' if tenant is None else f'tenant {tenant}'} of cluster {cluster_id}"
 
 
-def _read(path: Path, kind: type[T]) -> T | None:
+def _read[T](path: Path, kind: type[T]) -> T | None:
     """Decode a JSON file, or return None if it does not exist."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)

@@ -56,7 +56,7 @@ async def gather(client: Client) -> AnalyticsHealth:
     try:
         async with asyncio.timeout(_STATUS_TIMEOUT_S):
             voters = await client.analytics.status()
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         voters = ()
     try:
         async with asyncio.timeout(_SLOS_TIMEOUT_S):

@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from cli.common import exits
 from cli.ui.output import note, print_json, size_text
 
-T = TypeVar("T")
 
-
-def run_or_exit(work: Callable[[], T]) -> T:
+def run_or_exit[T](work: Callable[[], T]) -> T:
     """Call `work`, and turn a backup or directory error into a one-line message instead of a traceback."""
     from node.errors import ThaiyyalError
     from raft.errors import RaftError

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -11,8 +11,6 @@ from cli.common.options import confirm
 from cli.ui.hints import with_node
 from cli.ui.output import one_line
 from thaiyyal.errors import ApiError
-
-T = TypeVar("T")
 
 CONSENT_REQUIRED: Final = "consent_required"
 RESEND_UNKNOWN: Final = "--resend-unknown"
@@ -22,7 +20,7 @@ resend_unknown_option = click.option(
 )
 
 
-def with_consent(send: Callable[[bool], T], yes: bool, *, flag: str = "--yes") -> T:
+def with_consent[T](send: Callable[[bool], T], yes: bool, *, flag: str = "--yes") -> T:
     """Return `send(yes)`. If the node requires consent, confirm the effect that it describes, and call `send(True)`."""
     try:
         return send(yes)

@@ -110,7 +110,7 @@ def json_or_text(text: str) -> Any:
     """Parse the text as JSON, or return it unchanged if it is not JSON."""
     try:
         return _json(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

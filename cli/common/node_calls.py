@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cli.common.approval_options import reporting_approval_waits
 from cli.common.read_options import open_client
 from thaiyyal.client import ApprovalOptions, Client, RetrySettings
 
-T = TypeVar("T")
 # For secondary or frequently refreshed information, which is not worth a long wait.
 FAIL_FAST: Final = RetrySettings(
     attempts_max=3, delay_first_s=0.05, delay_max_s=0.2, total_max_s=3.0, response_timeout_s=3.0
@@ -19,7 +18,7 @@ FAIL_FAST: Final = RetrySettings(
 WAIT_FOR_DIAGNOSIS: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, response_timeout_s=15.0)
 
 
-def call_node(
+def call_node[T](
     addresses: list[str],
     request: Callable[[Client], Coroutine[Any, Any, T]],
     *,

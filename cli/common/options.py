@@ -40,7 +40,7 @@ def option_group(*options: Callable[[Any], Any]) -> Callable[[Command], Command]
     return add_options
 
 
-def node_option(command: Command) -> Command:
+def node_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--node`, the node to call. Several addresses are tried in order."""
     return click.option(
         "--node",
@@ -56,7 +56,7 @@ def node_option(command: Command) -> Command:
     )(command)
 
 
-def node_argument(command: Command) -> Command:
+def node_argument[Command: Callable[..., Any]](command: Command) -> Command:
     """Take the node's address as a positional argument, for commands whose subject is the node itself."""
     return click.argument(
         "addresses",
@@ -77,7 +77,7 @@ def proxies_of(option: str | None) -> Any:
         raise click.BadParameter(str(error), param_hint="--http-proxy") from None
 
 
-def json_option(command: Command) -> Command:
+def json_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--json`, which selects machine-readable output."""
     return click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")(command)
 
@@ -203,7 +203,7 @@ def _inputs_of_type(workflow: Any, kind: str) -> set[str]:
     """Return the names of the inputs that are declared with type `kind`."""
     try:
         return {name for name, input in workflow["inputs"].items() if input.get("type") == kind}
-    except (LookupError, TypeError, AttributeError):  # The node reports the invalid definition.
+    except LookupError, TypeError, AttributeError:  # The node reports the invalid definition.
         return set()
 
 
@@ -213,7 +213,7 @@ def missing_inputs(workflow: Any, given: Iterable[str]) -> list[str]:
         return [
             name for name, input in workflow["inputs"].items() if input.get("required") and name not in given
         ]
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         return []
 
 

@@ -38,7 +38,7 @@ def resolve_delay(value: str) -> str:
     try:
         if value[-1:].isalpha():
             return (datetime.now(UTC) + timedelta(seconds=duration_s(value))).isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     return value
 
@@ -53,7 +53,7 @@ def to_day(context: click.Context, parameter: click.Parameter, value: str | None
         if not ago and moment.timestamp() % 86400:
             raise ValueError(value)
         return (moment.date() - timedelta(days="--before" in parameter.opts)).isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         if "--since" in parameter.opts:
             return value  # The node rejects it, with the exit status that scripts expect.
         text = f"{value!r} is not a day; give a date (2026-12-17) or a duration ago (7d)"
@@ -75,7 +75,7 @@ def last_moment_before(before: str, zone: str) -> str:
     try:
         end = parse_absolute_time(before, zone_of(zone)).astimezone(UTC)
         return (end - timedelta(milliseconds=1)).isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         text = f"{before!r} is not a date or a time, such as 2027-01-04 or 2027-01-04T08:00"
         raise click.BadParameter(text, param_hint="--before") from None
 
@@ -83,7 +83,7 @@ def last_moment_before(before: str, zone: str) -> str:
 def _time_ago(text: str) -> datetime | None:
     try:
         return datetime.now(UTC) - timedelta(seconds=duration_s(text)) if text[-1:].isalpha() else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -126,7 +126,7 @@ def _parse_toml(file: str, text: str) -> dict[str, Any]:
         raise InvalidDocumentFile(
             file, one_line(reason), found and TextPosition(int(found[1]), int(found[2]))
         ) from None
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         raise InvalidDocumentFile(
             file, "a number is too large, or tables are nested too deeply", None
         ) from None

@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -20,7 +20,6 @@ from cli.ui.paging import note_truncated
 from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
 
-T = TypeVar("T")
 Json = Mapping[str, Any]
 
 TENANT_VARIABLE: Final = "THAIYYAL_TENANT"
@@ -61,7 +60,7 @@ def scope_options(command: Command) -> Command:
     return option_group(*options)(command)
 
 
-def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+def call_cost_api[T](addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     """Call the API, and reword its errors to name command options instead of query parameters."""
     try:
         return call_node(addresses, request)

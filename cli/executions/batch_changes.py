@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -18,7 +18,6 @@ from cli.ui.cleanup_output import cleanup_lines
 from cli.ui.output import one_line, out_console, print_json, status_text
 from thaiyyal.client import ApiError, ApprovalRequired, ChangeRequestNotExecuted, Client, Execution
 
-T = TypeVar("T")
 ChangeOutcome = Execution | ApiError | ApprovalRequired | ChangeRequestNotExecuted
 
 reason_option: Callable[[Any], Any] = click.option(
@@ -36,7 +35,7 @@ repeat_writes_option: Callable[[Any], Any] = click.option(
 )
 
 
-def with_retry_consent(send: Callable[..., T], **consents: bool) -> T:
+def with_retry_consent[T](send: Callable[..., T], **consents: bool) -> T:
     """Call `send` with the given consents as keyword arguments. Ask for each further one that the node requires."""
     given = {name: True for name, is_given in consents.items() if is_given}
     try:

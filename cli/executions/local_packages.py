@@ -63,7 +63,7 @@ class LocalPackages:
         """
         try:
             needed = custom_step_types_in(json.loads(workflow)) - set(loaded)
-        except (ValueError, RecursionError):  # The loader reports this.
+        except ValueError, RecursionError:  # The loader reports this.
             return NO_PACKAGES
         if not needed:
             return NO_PACKAGES

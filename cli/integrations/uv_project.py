@@ -205,7 +205,7 @@ def _merged(layers: Sequence[Declaration], root: Path) -> Table:
                 if canonicalize_name(name) not in HOST_NAMES
             }
             _add_indexes(merged, table.pop("index", ()))
-        except (AttributeError, TypeError):
+        except AttributeError, TypeError:
             raise SourceUnusable(
                 f"{file}: uv's `sources` must be a table of tables, and `index` an array of tables"
             ) from None

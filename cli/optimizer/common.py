@@ -6,7 +6,7 @@ import difflib
 import re
 import shlex
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -16,8 +16,6 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option, parse_workflow_ref
 from cli.ui.output import one_line
 from thaiyyal.client import ApiError, Client
-
-T = TypeVar("T")
 
 _LIST: Final = "list"
 _OPTION_NAMES: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}
@@ -88,7 +86,7 @@ workflow_argument: Final = click.argument("workflow", callback=_parse_workflow_i
 NUMBER: Final = click.IntRange(1, 2**31 - 1)
 
 
-def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+def call_optimizer[T](addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     """Run an API request, and reword its errors to name command-line options instead of body fields."""
     try:
         return call_node(addresses, request)

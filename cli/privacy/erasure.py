@@ -7,7 +7,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -35,8 +35,6 @@ from cli.ui.output import age_text, note, one_line, print_json, print_table, rep
 from cli.ui.paging import note_next_page
 from thaiyyal.api.privacy.erasure import Erasure, ErasureCounts, ErasurePreview, Scrub
 from thaiyyal.client import Client
-
-T = TypeVar("T", Erasure, Scrub)
 
 _MANUAL_WAIT_KINDS: Final = frozenset({"holds", "shared", "disk", "away"})
 """The kinds of wait that end only when a person acts."""
@@ -274,7 +272,9 @@ def scrub_text(last: Scrub) -> str:
     return "; ".join(_waits(last)) or "all voters have scrubbed their disks"
 
 
-async def _poll_until(name: str, fetch: Callable[[], Awaitable[T]], should_stop: Callable[[T], bool]) -> T:
+async def _poll_until[T: (Erasure, Scrub)](
+    name: str, fetch: Callable[[], Awaitable[T]], should_stop: Callable[[T], bool]
+) -> T:
     waited_s, reported = 0.0, list[str]()
     while not should_stop(found := await fetch()):
         if waited_s > wait_notices.DELAY_S and _waits(found) != reported:

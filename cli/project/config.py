@@ -203,7 +203,7 @@ def _read_connection(config: ProjectConfig, project: Project, name: str, table: 
     for key, value in fields.items():
         try:
             json.dumps(value, allow_nan=False)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             config.reject(
                 (*path, key), "dates, times, inf and nan are not supported; put the value in quotes"
             )

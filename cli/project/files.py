@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import click
 from msgspec import UNSET, json
@@ -46,8 +46,6 @@ from node.features.triggers.webhooks.settings import with_default_secret
 from node.language.loading.source import WorkflowSource
 from node.language.v2.expressions.scope import ExpressionError
 
-T = TypeVar("T")
-
 RULES_FILE: Final = "access.cedar"
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}")
 _CALENDAR_KEYS: Final = ("open", "country", "ics", "closed", "last_day", "zone")
@@ -58,7 +56,7 @@ class FieldInvalid(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class ResourceFile(Generic[T]):
+class ResourceFile[T]:
     """A schedule, webhook or calendar file with its parsed `content`."""
 
     path: Path
@@ -139,7 +137,7 @@ def read_project(project: Project, on: dict[str, str]) -> ProjectFiles:
     return files
 
 
-def _read_resources(
+def _read_resources[T](
     files: ProjectFiles, kind: str, folder: Path, parse: Callable[[Path, WorkflowSource], T]
 ) -> Iterator[tuple[str, ResourceFile[T]]]:
     """Yield the valid files of a folder by name."""

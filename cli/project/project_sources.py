@@ -84,7 +84,7 @@ def _is_workflow_file(path: Path, *, if_invalid: bool) -> bool:
         return False
     try:
         value = read_source(read_text(str(path)), form_of(path)).value
-    except (SourceInvalid, exits.Stop):
+    except SourceInvalid, exits.Stop:
         return if_invalid
     if not isinstance(value, dict):
         return if_invalid and value is None

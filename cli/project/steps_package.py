@@ -188,7 +188,7 @@ def _import_in_subprocess(steps: CodePackage, libraries: str) -> dict[str, Any]:
                 f"importing the code took more than {import_s_max:g} seconds; move slow code into a function"
             )
             found = {"errors": [(whole, 0, text)]}
-        except (subprocess.CalledProcessError, OSError, ValueError):
+        except subprocess.CalledProcessError, OSError, ValueError:
             found = {"errors": [(whole, 0, "Python exited while it was importing the code")]}
     problems = [
         f"{steps.root / os.path.relpath(file or whole, folder)}{f':{line}' if line else ''}: {text}"

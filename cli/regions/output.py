@@ -57,7 +57,7 @@ def table_lines(regions: Sequence[Region], width: int) -> list[str]:
 def _lines(columns: Sequence[Sequence[str]]) -> list[str]:
     widths = [max(map(len, column)) for column in columns]
     rows = zip(*columns, strict=True)
-    return [_GAP.join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return [_GAP.join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
 
 
 def _fits(lines: Sequence[str], width: int) -> bool:

@@ -106,7 +106,7 @@ def create_dev_nodes(
     try:
         written: dict[str, Any] = json.loads(ports_file.read_text()) if ports_file.exists() else {}
         known = {name: DevNodePorts(**ports) for name, ports in written.items()}
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         raise OSError(
             f"{ports_file.name} was not written by `dev`, or is damaged. Delete it, or choose another directory"
         ) from None

@@ -138,7 +138,7 @@ class FileWatcher(ABC):
                 )
                 if path is not None
             ]
-        except (StepsInvalid, exits.Stop, OSError):
+        except StepsInvalid, exits.Stop, OSError:
             return previous
 
     def _name(self, path: Path) -> str:

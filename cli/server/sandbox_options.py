@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,8 +17,6 @@ from cli.server.settings import default_config_paths
 
 if TYPE_CHECKING:
     from node.worker.settings import WorkerSettings
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 def _readable(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
@@ -43,7 +41,7 @@ def _writable(context: click.Context, parameter: click.Parameter, values: tuple[
     return offers
 
 
-def sandbox_options(command: _F) -> _F:
+def sandbox_options[F: Callable[..., Any]](command: F) -> F:
     """Add the sandbox options to a command."""
     options = [
         click.option(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from click.shell_completion import CompletionItem
@@ -15,7 +15,6 @@ from node.language.loading.source import WorkflowSource
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, RetrySettings
 
-T = TypeVar("T")
 # Tab completion must not keep the user waiting.
 _COMPLETION_RETRY: Final = RetrySettings(attempts_max=1, connect_timeout_s=0.5, response_timeout_s=1.0)
 
@@ -29,7 +28,7 @@ def _name_argument(
         addresses = context.params.get("addresses") or [DEFAULT_ADDRESS]
         try:
             found = call_node(addresses, fetch_names, retry=_COMPLETION_RETRY)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             return []
         return [
             CompletionItem(name, help=about) for name, about in found.items() if name.startswith(incomplete)
@@ -81,7 +80,7 @@ def add_advice(refusal: ApiError) -> None:
             refusal.what_to_do = advice.format(*found.groups())
 
 
-def call_with_advice(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+def call_with_advice[T](addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     """Call a node like `call_node`, and add advice to known errors."""
     try:
         return call_node(addresses, request)

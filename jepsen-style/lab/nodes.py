@@ -101,7 +101,7 @@ class Node:
         """Return the node's local access token, which changes at every start."""
         try:
             text: str = json.loads((self.data_dir / "local-access.json").read_text())["token"]
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return ""
         return text
 
@@ -233,7 +233,7 @@ class Nodes:
             if node.runs and not node.paused:
                 try:
                     found: dict[str, Any] = node.ask("GET", "/v1/cluster", timeout_s=1.0)
-                except (URLError, OSError, ValueError):
+                except URLError, OSError, ValueError:
                     continue
                 if found["leader_id"]:
                     return found

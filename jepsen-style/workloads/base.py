@@ -64,7 +64,7 @@ class Run:
             try:
                 await self.api.call(rng.choice(self.nodes), "POST", "/v1/workflows", body)
                 return
-            except (ApiFailed, Unknown):
+            except ApiFailed, Unknown:
                 await self.pause(rng.uniform(0.02, 0.3))
 
     async def start(
@@ -82,7 +82,7 @@ class Run:
                     accepted = await self.api.call(node, "POST", "/v1/executions", body)
                     answer["value"] = accepted["id"]
                     return str(accepted["id"])
-            except (ApiFailed, Unknown):
+            except ApiFailed, Unknown:
                 if self.stopping.is_set():
                     return None
             await self.pause(rng.uniform(0.02, 0.3))

@@ -60,11 +60,11 @@ class Cancel:
         try:
             with run.record.operation(self.name, number, "cancel", key, node=node) as answer:
                 answer["value"] = (await run.api.call(node, "POST", f"{path}/cancel"))["status"]
-        except (ApiFailed, Unknown):
+        except ApiFailed, Unknown:
             pass  # it has already ended, or may have been cancelled anyway
         try:
             found = await run.api.call(node, "GET", path, query={"wait_s": "3"}, timeout_s=8)
-        except (ApiFailed, Unknown):
+        except ApiFailed, Unknown:
             return
         if found["status"] in ENDS:
             run.record.write(self.name, "seen", key=key, value=found["status"])

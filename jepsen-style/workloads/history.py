@@ -44,7 +44,7 @@ class History:
                 await run.pause(rng.uniform(0.05, 0.4))
                 try:
                     await self._read(run, key, rng.choice(run.nodes))
-                except (ApiFailed, Unknown):
+                except ApiFailed, Unknown:
                     continue
             await following
 

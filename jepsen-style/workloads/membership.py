@@ -33,7 +33,7 @@ class Membership:
             if raft.get("role") == "leader":
                 run.record.write(self.name, "leads", node=node, term=raft["term"])
             view = await run.api.call(node, "GET", "/v1/cluster/members", timeout_s=2.0)
-        except (ApiFailed, Unknown):
+        except ApiFailed, Unknown:
             return None
         return tuple(sorted((member["id"], member["vote"], member["status"]) for member in view["members"]))
 

@@ -50,7 +50,7 @@ class Reads:
                 return
             try:
                 answer = await self._change(run, number, key, node, "start", "", {"workflow": WORKFLOW})
-            except (ApiFailed, Unknown):
+            except ApiFailed, Unknown:
                 continue
             id = self._accepted[key] = answer["id"]
             await self._read(run, key, node)

@@ -46,7 +46,7 @@ class Register:
                         await self._write(run, number, node, key, rng)
                     case "cas":
                         await self._cas(run, number, node, key, rng.randrange(1000))
-            except (ApiFailed, Unknown):
+            except ApiFailed, Unknown:
                 await run.pause(rng.uniform(0.0, 0.1))
             await run.pause(rng.uniform(0.005, 0.04))
 

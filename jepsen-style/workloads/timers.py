@@ -56,7 +56,7 @@ class Timers:
                 answer["value"] = (await run.api.call(node, "POST", f"{path}/cancel"))["status"]
             found = await run.api.call(node, "GET", path, query={"wait_s": "3"}, timeout_s=8)
             run.record.write(self.name, "seen", key=key, value=found["status"])
-        except (ApiFailed, Unknown):
+        except ApiFailed, Unknown:
             pass  # the final status shows whether it was cancelled
 
     async def finish(self, run: Run) -> None:

@@ -12,7 +12,6 @@ from typing import (
     NamedTuple,
     NotRequired,
     Required,
-    TypeVar,
     Union,
     get_args,
     get_origin,
@@ -23,8 +22,6 @@ from typing import (
 from msgspec import Struct, UnsetType
 
 from node.json_fields import After, Convert, JsonName, Rule
-
-M = TypeVar("M")
 
 
 class JsonField(NamedTuple):
@@ -47,7 +44,7 @@ def with_markers(kind: Any, markers: tuple[Any, ...]) -> Any:
     return Annotated[(kind, *markers)] if markers else kind
 
 
-def find_marker(markers: tuple[Any, ...], kind: type[M]) -> M | None:
+def find_marker[M](markers: tuple[Any, ...], kind: type[M]) -> M | None:
     """Return the outermost marker of a class, if there is one."""
     return next((each for each in reversed(markers) if isinstance(each, kind)), None)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from contextvars import ContextVar
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -37,10 +37,7 @@ class PartitionServer(Protocol):
     def node(self) -> ApiDependencies: ...
 
 
-S = TypeVar("S", bound=PartitionServer)
-
-
-class Destination(NamedTuple, Generic[S]):
+class Destination[S: PartitionServer](NamedTuple):
     """The servers for one call, and the caller with the epoch of its tenant."""
 
     authorizer: S
@@ -48,7 +45,7 @@ class Destination(NamedTuple, Generic[S]):
     caller: Caller
 
 
-class PartitionRouter(Generic[S]):
+class PartitionRouter[S: PartitionServer]:
     """Routes calls to the servers of a node's partitions, which all share one instance."""
 
     def __init__(self, partitions: LocalPartitions, default: S, region: str) -> None:

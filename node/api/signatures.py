@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from types import NoneType
-from typing import Any, Generic, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from msgspec import Struct, structs
 
@@ -15,11 +15,9 @@ from node.api.requests.query_parameters import QueryParameter
 from node.api.responses.json_types import render
 from node.api.responses.replies import AnyReply, Reply, as_json
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class Response(Generic[T]):
+class Response[T]:
     """A handler's result with encoded header lines, or with a status other than the route's first."""
 
     value: T

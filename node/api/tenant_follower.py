@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -43,10 +43,7 @@ class _Server(PartitionServer, Protocol):
     def follower(self) -> TenantFollower: ...
 
 
-S = TypeVar("S", bound=_Server)
-
-
-class Pursuit(Generic[S]):
+class Pursuit[S: _Server]:
     """Follows a tenant from partition to partition, for one call."""
 
     def __init__(self, server: S, tenant: str) -> None:
@@ -161,7 +158,7 @@ class TenantFollower:
         engine, pursuit = self.node.engine, None
         caller = current_caller()
         while True:
-            events = cast("AsyncGenerator[ExecutionEvent, None]", engine.events(execution_id, after=after))
+            events = cast("AsyncGenerator[ExecutionEvent]", engine.events(execution_id, after=after))
             try:
                 async with aclosing(events):
                     while True:

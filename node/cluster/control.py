@@ -249,7 +249,7 @@ class ClusterControl:
             return await self._call_leader(
                 "view", _EmptyRequest(), ClusterView, patience_s=self._settings.view_patience_s
             )
-        except (Unavailable, NotLeader):
+        except Unavailable, NotLeader:
             if self._log is None:
                 raise
             return self._observer.view_without_leader(self._leaderless_s())
@@ -260,7 +260,7 @@ class ClusterControl:
             return await self._call_leader(
                 "members", _EmptyRequest(), list[MemberView], patience_s=self._settings.view_patience_s
             )
-        except (Unavailable, NotLeader):
+        except Unavailable, NotLeader:
             if self._log is None:
                 raise
             return self._observer.members_without_leader()

@@ -48,7 +48,7 @@ class ReadRouter(ABC):
         """Return a local replica's response, or None if no replica is usable. Raises the replica's error."""
 
     @abstractmethod
-    def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None, None]:
+    def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None]:
         """Yield the events that local replicas have, then None if that is all. Otherwise the leader has the rest."""
 
     @abstractmethod

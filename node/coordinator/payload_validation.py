@@ -112,7 +112,7 @@ def _not_a_workflow_message(raw: bytes | str) -> str:
     """Describe an object without `nodes`, or return "". It loads, as in the original Thaiyyal, but runs nothing."""
     try:
         document = json.loads(raw)
-    except (ValueError, RecursionError):  # The original's parser accepts more than Python's.
+    except ValueError, RecursionError:  # The original's parser accepts more than Python's.
         return ""
     if not isinstance(document, dict) or "nodes" in document:
         return ""

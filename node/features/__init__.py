@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from node.coordinator.interface.extensions import Extension
     from node.telemetry.metrics import MetricGroup
 
-T = TypeVar("T")
 
 _CONTRIBUTING_MODULES: Final = ("api", "background", "extension", "metrics", "queries", "state")
 
@@ -123,7 +122,7 @@ def load() -> None:
             feature.module(module)
 
 
-def merge_unique(kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:
+def merge_unique[T](kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:
     """Merge the named items of several features. Raises `ValueError` if different items have the same name."""
     found: dict[str, tuple[Feature, T]] = {}
     for feature, name, item in entries:

@@ -281,7 +281,7 @@ def is_issued_by(certificate: x509.Certificate, ca_cert: bytes) -> bool:
     """Return whether the CA, given as PEM, signed the certificate. Validity dates are not checked."""
     try:
         certificate.verify_directly_issued_by(read_certificate(ca_cert))
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 

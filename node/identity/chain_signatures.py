@@ -110,7 +110,7 @@ def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certi
         raise SignedHeadInvalid(f"it names node {head.node!r}, but contains the certificate of another node")
     try:
         signed_at = datetime.fromtimestamp(head.at // 1000, UTC)  # certificate dates have whole seconds
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise SignedHeadInvalid("its time is out of range") from None
     if not certificate.not_valid_before_utc <= signed_at <= certificate.not_valid_after_utc:
         raise SignedHeadInvalid(f"it is dated {signed_at:%Y-%m-%d}, when its certificate was not valid")
@@ -142,6 +142,6 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
         return False
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True

@@ -273,7 +273,7 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
             if response.status == 200 and b"BEGIN CERTIFICATE" in body and not insecure:
                 text = "that node was started with --insecure: start this one with --insecure too, or that one without"
                 return _TryAgain("tls", text, is_final=True)
-    except (aiohttp.ClientError, OSError, TimeoutError, _TryAgain):
+    except aiohttp.ClientError, OSError, TimeoutError, _TryAgain:
         pass  # whatever it is, it is no cluster port
     reported = await _probe_api(target, plain=True)
     if reported is None:
@@ -306,7 +306,7 @@ async def _probe_api(target: str, *, plain: bool) -> str | None:
             if response.status == 401:
                 return "" if "thaiyyal-node" in response.headers.get("WWW-Authenticate", "") else None
             status = msgspec.json.decode(await _read(response, _STATUS_BYTES_MAX))
-    except (aiohttp.ClientError, OSError, TimeoutError, ValueError, msgspec.DecodeError, _TryAgain):
+    except aiohttp.ClientError, OSError, TimeoutError, ValueError, msgspec.DecodeError, _TryAgain:
         return None
     if response.status != 200 or not isinstance(status, dict) or "node_id" not in status:
         return None

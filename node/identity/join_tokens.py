@@ -80,6 +80,6 @@ def _from_text(text: str) -> bytes | None:
     """Decode the text, or return None if `_to_text` could not have produced it."""
     try:
         value = base64.b32decode(text.upper() + "=" * (-len(text) % 8))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     return value if _to_text(value) == text else None

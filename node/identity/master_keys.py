@@ -74,7 +74,7 @@ class MasterKeys:
             )
         try:
             return AESGCM(key).decrypt(nonce, wrapped[ID_BYTES + _NONCE_BYTES :], name.encode())
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise MasterKeyInvalid("the stored data was damaged or changed") from None
 
     def is_current(self, wrapped: bytes) -> bool:
@@ -91,7 +91,7 @@ def parse_keys(text: str) -> MasterKeys:
             continue
         try:
             key = base64.b64decode(line, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             key = b""
         if len(key) != KEY_BYTES:
             raise MasterKeyInvalid(

@@ -103,7 +103,7 @@ class DeclaredTypes(Struct, frozen=True, forbid_unknown_fields=True):
         """
         try:
             return _Check(self.definitions, steps, rounded).value(schema, value)
-        except (_Undecided, RecursionError):
+        except _Undecided, RecursionError:
             return None
 
 

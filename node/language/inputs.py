@@ -103,7 +103,7 @@ def declared_inputs_of(payload: bytes) -> Mapping[str, InputSpec]:
         return parse_inputs(
             tree.inputs, tree.types and parse_types(tree.types, msgspec.json.decode(tree.nodes))
         )
-    except (msgspec.DecodeError, LoadError):
+    except msgspec.DecodeError, LoadError:
         return {}
 
 

@@ -34,9 +34,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
 from json.encoder import encode_basestring as _quote_json
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-Value: TypeAlias = Any
+type Value = Any
 """Any type in the table above. It is `Any` because the union is recursive and every step function narrows it."""
 
 
@@ -569,7 +569,7 @@ def with_floats(value: Value) -> Value:
         if _WITHOUT_INTEGERS.issuperset(map(type, value)):
             return value
         made = [with_floats(item) for item in value]
-        return made if any(map(operator.is_not, made, value)) else value
+        return made if any(map(operator.is_not, made, value, strict=False)) else value
     return value
 
 

@@ -121,7 +121,7 @@ class Acceptor:
                     extra={"event": "links.refused", "peer": hello.node_id, "code": link_or_refusal.code},
                 )
                 await socket.send(wire.encode_struct(wire.REFUSAL, link_or_refusal))
-        except (HelloMalformed, TimeoutError):
+        except HelloMalformed, TimeoutError:
             self.hellos_malformed += 1
         return None
 

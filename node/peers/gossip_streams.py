@@ -59,7 +59,7 @@ class MeshStreams:
                 response = await self._request(endpoint, request)
             except aiohttp.ClientConnectorError:
                 raise
-            except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
+            except aiohttp.ServerDisconnectedError, aiohttp.ClientOSError:
                 # A pooled connection was closed, or its host restarted. The request is safe to repeat.
                 response = await self._request(endpoint, request)
             self._foreign.discard(endpoint)

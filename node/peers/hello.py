@@ -6,12 +6,10 @@ certificates have already proven the ids, and the hello only has to match them.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
-
-_T = TypeVar("_T")
 
 HELLO_BYTES_MAX: Final = 4096
 NODE_ID_LENGTH_MAX: Final = 64
@@ -100,7 +98,7 @@ def decode_refusal(body: bytes) -> PeerRefusal:
     return _decode(_refusal_decoder, body)
 
 
-def _decode(decoder: msgspec.msgpack.Decoder[_T], body: bytes) -> _T:
+def _decode[T](decoder: msgspec.msgpack.Decoder[T], body: bytes) -> T:
     if len(body) > HELLO_BYTES_MAX:
         raise HelloMalformed(f"the handshake has {len(body)} bytes, but the limit is {HELLO_BYTES_MAX}")
     try:

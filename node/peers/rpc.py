@@ -264,7 +264,7 @@ class PeerRpc:
         for frame in frames:
             try:
                 message = decode(frame)
-            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
                 self._garbage += 1
                 continue
             self._on_message(peer, message)

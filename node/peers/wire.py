@@ -105,7 +105,7 @@ def decode_bye(message: bytes) -> str:
     """Return the reason in a bye message, or a placeholder if it cannot be decoded."""
     try:
         return _text_decoder.decode(message[1 : 1 + BYE_BYTES_MAX])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return "no reason given"
 
 

@@ -222,7 +222,7 @@ class ClassEncryptor(Encryptor):
         """Decrypt the nonce and ciphertext that follow the key scope. Raises DecryptionFailed."""
         try:
             return self._cipher.decrypt(encrypted[:_NONCE_BYTES], encrypted[_NONCE_BYTES:], head)
-        except (_import_aes()[1], ValueError):
+        except _import_aes()[1], ValueError:
             raise DecryptionFailed("a classified value was modified, or belongs to another tenant") from None
 
     def _encrypt_bytes(self, plain: bytes, head: bytes) -> bytes:

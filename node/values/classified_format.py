@@ -115,7 +115,7 @@ def token_bytes(token: str) -> bytes:
     """Decode the token of an encrypted text. Return empty bytes if it is not valid base64."""
     try:
         return base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return b""
 
 

@@ -385,5 +385,5 @@ def _decode_at(value: bytes, at: int) -> object:
     stream.seek(at)
     try:
         return Unpacker(stream, read_size=2048, max_buffer_size=1 << 20, strict_map_key=False).unpack()
-    except (UnpackException, ValueError, TypeError):
+    except UnpackException, ValueError, TypeError:
         return None

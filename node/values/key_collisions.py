@@ -57,7 +57,7 @@ def unscoped_keys_in(payload: bytes) -> tuple[KeyUse, ...]:
     """Return the keys without a `scope` in a JSON definition, which need not be valid."""
     try:
         tree = json.loads(payload, parse_int=float)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ()
     return tuple(islice((key for key in key_uses_in(tree) if not key.scope), _KEYS_MAX))
 

@@ -113,7 +113,7 @@ def compute_routing_key(path: str, context: bytes | None) -> str:
         return _routing_key_at(
             path, codec.decode(blank_opaque_values(context) if is_opaque(context) else context)
         )
-    except (codec.CodecError, ReferenceInvalid):
+    except codec.CodecError, ReferenceInvalid:
         return ""
 
 
@@ -236,7 +236,7 @@ def compute_child_keys(
             return dict(
                 zip(expressions, compute_policy_keys(expressions, inputs, tenant, execution_id), strict=True)
             )
-    except (PolicyKeyInvalid, codec.CodecError):
+    except PolicyKeyInvalid, codec.CodecError:
         return dict.fromkeys([*expressions, KEY_FAILED], "")
 
 
@@ -263,7 +263,7 @@ def compute_keys_or_shared(
     try:
         with tolerating_mistakes():
             return compute_policy_keys(expressions, context, tenant, execution_id, level=level)
-    except (PolicyKeyInvalid, codec.CodecError):
+    except PolicyKeyInvalid, codec.CodecError:
         return [""] * len(expressions)
     finally:
         emulate_release_0_1.reset(token)

@@ -37,7 +37,7 @@ import time
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -124,7 +124,6 @@ MEMORY_MEASURED_FROM_US: Final = 2000  # A shorter task uses too little memory t
 CHILDREN_FROM_US: Final = 100  # A shorter task cannot have started a process.
 THREADS_MAX: Final = 64  # for `asyncio.to_thread`; the threads wait for I/O, so the CPU count is irrelevant
 
-_T = TypeVar("_T")
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(ToRunner).decode
 
@@ -682,7 +681,7 @@ def main() -> None:
     runner.serve(inbox, page, splitter, further)
 
 
-def receive_first(inbox: socket.socket, splitter: FrameSplitter, kind: type[_T]) -> tuple[_T, list[bytes]]:
+def receive_first[T](inbox: socket.socket, splitter: FrameSplitter, kind: type[T]) -> tuple[T, list[bytes]]:
     """Return an initial, untagged message and the frames read with it. Exit if the node is gone."""
     while True:
         received = inbox.recv(READ_BYTES)

@@ -48,7 +48,7 @@ class RouteServer:
             self.requests.append(f"{method} {target}")
             writer.write(await self._answer(f"{method} {target}"))
             await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass  # The client has disconnected.
         finally:
             self._answering.discard(task)

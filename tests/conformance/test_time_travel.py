@@ -74,7 +74,7 @@ class _Stepper(LocalRunner):
     async def _step_through(self, definition: Definition, services: Services, id: str) -> Outcome:
         try:
             compiled = language_compiler(None, services.settings)(definition.canonical)
-        except (RequestInvalid, TooLarge):
+        except RequestInvalid, TooLarge:
             return await run_in_segments(definition, services, id)  # This yields the error message.
         plan = compile_plan(definition, services.settings)
         run = _RecordingEngine(compiled, lambda task: run_segment(plan, task, services), SystemClock())

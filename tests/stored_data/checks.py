@@ -50,7 +50,7 @@ def _without_new_fields(found, old):
     if isinstance(found, dict) and isinstance(old, dict):
         return {name: _without_new_fields(value, old[name]) for name, value in found.items() if name in old}
     if isinstance(found, list) and isinstance(old, list) and len(found) == len(old):
-        return list(map(_without_new_fields, found, old))
+        return list(map(_without_new_fields, found, old, strict=False))
     return found
 
 

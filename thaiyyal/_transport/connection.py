@@ -298,7 +298,7 @@ class ClusterConnection:
                     self._record_failure(address, candidates, repeat.error)
                     if candidates.left or failures < len(self._addresses):
                         continue  # try the remaining addresses without a delay
-            except (ApiError, ApprovalRequired):
+            except ApiError, ApprovalRequired:
                 if address not in self._addresses.all:
                     self._record_response(address, candidates)
                 else:

@@ -99,5 +99,5 @@ def read_local_access(path: Path) -> LocalAccess | None:
             written = json.loads(file.read(_FILE_BYTES_MAX))
         texts = (str(written.get(name) or "") for name in ("ca", "public_url"))
         return LocalAccess(str(written["url"]), str(written["token"]), *texts)
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         return None

@@ -13,20 +13,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, partial
 from types import NoneType, UnionType
-from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 
-T = TypeVar("T")
 _Converter = Callable[[Any], Any]
 
 _lenient_classes: set[type] = set()
 
 
-def decode(kind: type[T], item: Mapping[str, Any]) -> T:
+def decode[T](kind: type[T], item: Mapping[str, Any]) -> T:
     """Build a dataclass from a JSON object."""
     return kind(**_reader(kind).read(item))
 
 
-def decode_all(kind: type[T], items: Iterable[Mapping[str, Any]]) -> tuple[T, ...]:
+def decode_all[T](kind: type[T], items: Iterable[Mapping[str, Any]]) -> tuple[T, ...]:
     """Build a dataclass from each JSON object."""
     return tuple(decode(kind, item) for item in items)
 
@@ -41,7 +40,7 @@ def computed(read: Callable[[Mapping[str, Any]], Any]) -> dict[str, Any]:
     return {"computed": read}
 
 
-def lenient(kind: type[T]) -> type[T]:
+def lenient[T](kind: type[T]) -> type[T]:
     """Mark a dataclass whose missing fields are None, whatever their types."""
     _lenient_classes.add(kind)
     return kind

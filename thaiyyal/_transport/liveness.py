@@ -99,7 +99,7 @@ class HostLivenessMonitor:
                 )
         except ConnectionRefusedError:
             return False
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             return None
         connection.close()
         return True

@@ -106,7 +106,7 @@ def _try_lock(descriptor: int) -> bool:
             import fcntl
 
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):  # Windows raises the second
+    except BlockingIOError, PermissionError:  # Windows raises the second
         return False
     return True
 
@@ -142,7 +142,7 @@ def _read() -> list[StoredLogin]:
                 )
                 for each in written["logins"]
             ]
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             continue
     return []
 

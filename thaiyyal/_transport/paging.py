@@ -54,7 +54,7 @@ def get_pages(
     return pages(fetch, field)
 
 
-async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> AsyncIterator[T]:
+async def iterate_pages[T](page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> AsyncIterator[T]:
     """Yield every item of a client method that takes `limit` and `cursor`, and returns items and a cursor."""
     async for items, _ in pages(lambda cursor: page(limit=500, cursor=cursor), 1):
         for each in items:

@@ -90,7 +90,7 @@ class _InlineBudget:
 def _sizes_if_plain(value: Any) -> tuple[int, int] | None:
     try:
         return _estimate_sizes(value)
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         return None
 
 

@@ -77,6 +77,6 @@ def as_json(value: Any, *, ascii_only: bool = False) -> str:
     """Encode a value of any type that a workflow accepts."""
     try:
         return to_json(value, ascii_only=ascii_only)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     return to_json(as_data(value), ascii_only=ascii_only)

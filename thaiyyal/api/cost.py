@@ -83,7 +83,7 @@ class Cost:
         are not retained.
         """
         chunks = self._connection.parts("/v1/cost/export", query=_query(format=format, **scope))
-        async with aclosing(cast(AsyncGenerator[bytes, None], chunks)):
+        async with aclosing(cast(AsyncGenerator[bytes], chunks)):
             async for chunk in chunks:
                 write(chunk)
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, NamedTuple, TypeVar
-
-_T = TypeVar("_T")
+from typing import Annotated, Final, NamedTuple
 
 
 class Flag(NamedTuple):
@@ -26,6 +24,6 @@ MARKUP_FLAGS: Final = ("x-html", "x-block-kit", "x-adaptive-card")
 """The flags of fields that hold markup: HTML, Slack's Block Kit, and Adaptive Cards."""
 
 
-def raw(markup: _T) -> _T:
+def raw[T](markup: T) -> T:
     """Declare that a computed argument of `ctx.call` is trusted markup. Escape the values in it yourself."""
     return markup

@@ -57,7 +57,7 @@ def describe_step(declared: UserStepType) -> Json:
         docstring, fields = describe_parameters(declared.function, named)
         returned = inspect.signature(declared.function).return_annotation
         result = AnnotationReader(annotation_namespace(declared.function)).schema(returned)
-    except (Exception, SystemExit):
+    except Exception, SystemExit:
         docstring, fields, result = Docstring(), {name: {} for name in named}, {}
     if declared.input_field:
         fields[declared.input_field]["x-input"] = True

@@ -101,7 +101,7 @@ def step_result(declared: UserStepType, value: Any, *, exact: bool) -> Any:
 
 def call_trigger(
     function: Callable[..., Any], fields: Mapping[str, Any], **given: Any
-) -> AsyncGenerator[Any, None]:
+) -> AsyncGenerator[Any]:
     """Call a trigger with its fields, and with those values in `given` that it has parameters for.
 
     `given` holds `connection` and the other parameters that are not fields.

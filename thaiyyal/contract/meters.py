@@ -33,7 +33,7 @@ def add_metered(sums: dict[str, float], name: object, amount: object) -> float:
         )
     try:
         number = float(amount)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         number = float("nan")
     with _lock:
         total = sums.get(name, 0.0) + number

@@ -29,7 +29,7 @@ def _loses_digits(digits: str) -> bool:
     try:
         number = float(digits)
         return not (may_be_rounded(number) or Decimal(digits) == Decimal(repr(number)))
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         return False
 
 

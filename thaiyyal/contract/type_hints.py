@@ -82,7 +82,7 @@ class AnnotationReader:
             return {}
         try:
             return self._read(self.evaluated(hint), depth)
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             return {}
 
     def evaluated(self, hint: Any, undefined: abc.Callable[[str], Any] = lambda name: Any) -> Any:
@@ -265,6 +265,6 @@ def public_default(name: str, value: Any, owner: Any) -> Json:
 def _source_literals(owner: Any) -> set[Any]:
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(owner)))
-    except (OSError, TypeError, ValueError, SyntaxError):
+    except OSError, TypeError, ValueError, SyntaxError:
         return set()
     return {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)}

@@ -38,7 +38,7 @@ class HostTriggerReader:
         self._bytes = 0
         self._capacity_freed = asyncio.Event()
 
-    async def read(self, events: AsyncGenerator[Any, None], *, has_positions: bool) -> None:
+    async def read(self, events: AsyncGenerator[Any], *, has_positions: bool) -> None:
         """Forward events to the node until the task is cancelled or the trigger raises."""
         async with aclosing(events):
             async for yielded in events:

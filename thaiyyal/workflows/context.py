@@ -66,7 +66,7 @@ class Decision:
 
 
 class _Done:
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield from ()
 
 

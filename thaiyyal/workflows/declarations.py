@@ -47,7 +47,7 @@ def declaration_of(function: object) -> DeclaredWorkflow | None:
 
 
 @overload
-def workflow(name: _F, /) -> _F: ...
+def workflow[F: Callable[..., Coroutine[Any, Any, Any]]](name: _F, /) -> _F: ...
 @overload
 def workflow(
     name: str | None = None,

@@ -79,7 +79,7 @@ def _paused_partitions(addresses: list[str], cluster: Cluster | None) -> tuple[P
         return call_node(
             addresses, lambda client: client.cluster.pause_status(), retry=WAIT_FOR_DIAGNOSIS
         ).paused
-    except (ApiError, Unreachable):
+    except ApiError, Unreachable:
         return ()
 
 
@@ -98,7 +98,7 @@ def print_regions(addresses: list[str]) -> None:
     """Print a one-line summary of the regions, if it is available."""
     try:
         view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
-    except (ApiError, Unreachable):
+    except ApiError, Unreachable:
         return
     if view.regions:
         out_console().print(Text(status_line(view), style=verdict_style(view)))
@@ -110,7 +110,7 @@ def print_other_partitions(addresses: list[str], cluster: Cluster) -> None:
         return
     try:
         partitions = call_node(addresses, lambda client: client.partitions.list(), retry=WAIT_FOR_DIAGNOSIS)
-    except (ApiError, Unreachable):
+    except ApiError, Unreachable:
         return
     if len(partitions) > 1:
         print_partitions(partitions)

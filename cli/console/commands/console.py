@@ -67,7 +67,7 @@ def _first_reachable(addresses: list[str]) -> str:
     for address in addresses:
         try:
             call_node([address], Client.status, retry=FAIL_FAST)
-        except (ApiError, Untrusted):  # a browser may trust what this command does not
+        except ApiError, Untrusted:  # a browser may trust what this command does not
             return address
         except Unreachable:
             continue
@@ -105,5 +105,5 @@ def user_at_host() -> str:
     """Return `user@host` for the current user."""
     try:
         return f"{getpass.getuser()}@{socket.gethostname()}"[:200]
-    except (KeyError, OSError):  # a user without a name
+    except KeyError, OSError:  # a user without a name
         return socket.gethostname()[:200]

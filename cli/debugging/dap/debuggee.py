@@ -219,7 +219,7 @@ def _patch_evaluation(module: Any) -> None:
     def patched(debugger: Any, frame: Any, expression: str, is_exec: bool) -> Any:
         try:
             return evaluate(debugger, frame, expression, is_exec)
-        except (Exception, KeyboardInterrupt):
+        except Exception, KeyboardInterrupt:
             raise
         except BaseException as error:
             failure = RuntimeError(f"{type(error).__name__}: {error}")

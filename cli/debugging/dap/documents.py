@@ -68,7 +68,7 @@ def from_payload(payload: bytes, name: str, reference: int) -> WorkflowDocument 
     """Format a recorded definition with one field per line. Return None if it is no longer stored."""
     try:
         source = read_source(msgspec.json.format(payload, indent=2).decode() + "\n", "json")
-    except (msgspec.DecodeError, UnicodeDecodeError, SourceInvalid):
+    except msgspec.DecodeError, UnicodeDecodeError, SourceInvalid:
         return None
     dap_source: dict[str, Any] = {
         "name": f"{name}.json",

@@ -45,7 +45,7 @@ def read_message(stream: IO[bytes]) -> Message | None:
         raise DapStreamCorrupt(f"the input ends after {len(content)} of the {length} bytes of a message")
     try:
         message = json.loads(content.decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise DapMessageInvalid("a message is not valid UTF-8 JSON") from None
     if not isinstance(message, dict):
         raise DapMessageInvalid("a message is not a JSON object")

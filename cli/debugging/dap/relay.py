@@ -51,7 +51,7 @@ class DebugpyRelay:
             self._socket.settimeout(answer_s_max)
             self._socket.connect(function.socket)
             self._socket.settimeout(None)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise DapRequestError(
                 "the function is no longer waiting: step into it again, from its replay"
             ) from None

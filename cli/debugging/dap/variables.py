@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Hashable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from cli.debugging.dap.arguments import VariablesArguments
 from cli.debugging.dap.editor import DapRequestError
@@ -18,8 +18,6 @@ from node.api.responses.render import to_json_data
 from node.features.debugging.recordings.changes import field_name
 from node.features.debugging.recordings.inspector import SHOWN_PARTS_MAX, is_within_size
 from node.language.values import Bytes, Value, from_json, to_json
-
-K = TypeVar("K", bound=Hashable)
 
 variables_max: Final = 1000
 """The most variables in one response. The editor requests further pages."""
@@ -57,7 +55,7 @@ class VariablePath(NamedTuple):
         return text
 
 
-class IdRegistry(Generic[K]):
+class IdRegistry[K: Hashable]:
     """Assigns the IDs by which the editor refers to objects. IDs are never reused, so a stale one cannot match."""
 
     def __init__(self, what: str) -> None:
@@ -182,7 +180,7 @@ def parse_literal(text: str) -> tuple[Value] | None:
     """Parse JSON into a 1-tuple. Return None for any other text, which is then treated as an expression."""
     try:
         return (from_json(json.loads(text)),)
-    except (ValueError, OverflowError, RecursionError):
+    except ValueError, OverflowError, RecursionError:
         return None
 
 

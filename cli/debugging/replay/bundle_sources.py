@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from cli.common.options import parse_workflow_ref
 from cli.debugging.bundle_files import BundleOpenError, bundle_bytes, is_bundle_path
@@ -18,8 +18,6 @@ from node.coordinator.engine import is_test_run
 from node.features.debugging.replay.runners.messages import ReplayJobResult
 from node.features.debugging.replay.verdicts import ReplayVerdict, VerdictOutcome
 from thaiyyal.client import TERMINAL, ApiError, Client, NotRecorded
-
-T = TypeVar("T")
 
 busy_s_max: Final = 600.0
 """How long to retry while the cluster responds with 429. The command then fails with that error."""
@@ -132,7 +130,7 @@ async def _may_have_version(client: Client, id: str, version: int) -> bool:
         return error.status == 403
 
 
-async def _retry_rate_limited(call: Callable[[], Awaitable[T]]) -> T:
+async def _retry_rate_limited[T](call: Callable[[], Awaitable[T]]) -> T:
     """Retry on 429 for longer than the client does, so that a briefly exhausted quota does not abort a long run."""
     deadline = time.monotonic() + busy_s_max
     while True:

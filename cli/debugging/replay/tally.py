@@ -6,12 +6,10 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final, TypeVar, get_args
+from typing import Final, get_args
 
 from node.features.debugging.replay.runners.messages import ReplayJobResult
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict, VerdictOutcome
-
-T = TypeVar("T")
 
 groups_max: Final = 20
 """The most summary lines per outcome. Further causes are counted together in one extra line."""
@@ -123,7 +121,7 @@ def _deciding_difference(verdict: ReplayVerdict) -> ReplayDifference | None:
     return next((each for each in differences if each.kind in kinds), next(iter(differences), None))
 
 
-def _add_limited(target: set[T], more: Iterable[T]) -> None:
+def _add_limited[T](target: set[T], more: Iterable[T]) -> None:
     for each in more:
         if len(target) < names_max:
             target.add(each)

@@ -129,7 +129,7 @@ class BundleClient:
             return convert(
                 from_json(document) | ({"stand_ins": True} if self.bundle.has_placeholders else {})
             )
-        except (KeyError, TypeError, ValueError, RecursionError):
+        except KeyError, TypeError, ValueError, RecursionError:
             raise _api_error(problem_of(BundleInvalid(inconsistency_message(request.id)))) from None
 
 

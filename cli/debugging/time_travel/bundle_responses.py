@@ -68,7 +68,7 @@ def handle_request(reader: BundleRecordingReader, request: BundleRequest) -> tup
         failure = error
         if isinstance(error, ExpressionInvalid) and reader.masked:
             error.message += f"; some values were masked: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         text = f"computing this needs more than {limits.memory_bytes_max} bytes of memory (memory_bytes_max)"
         failure = TooLarge(f"{text}; {_ASK_FOR_LESS}")
     except Exception as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import Any, Protocol, TypeVar, Unpack
+from typing import Any, Protocol, Unpack
 
 from cli.common import exits
 from cli.common.node_calls import call_node
@@ -18,8 +18,6 @@ from thaiyyal.api.debugging.time_travel import (
     ValueLineage,
 )
 from thaiyyal.client import ClientError, Event, Execution
-
-T = TypeVar("T")
 
 
 class TimeTravelSource(Protocol):
@@ -52,7 +50,7 @@ class TimeTravelSource(Protocol):
         """Return the lineage of an expression's value."""
 
 
-def query_source(
+def query_source[T](
     addresses: list[str],
     bundle: TimeTravelSource | None,
     query: Callable[[TimeTravelSource], Coroutine[Any, Any, T]],
@@ -67,7 +65,7 @@ def guard_malformed_bundle(bundle: TimeTravelSource | None) -> Iterator[None]:
     """Turn unexpected errors into a message, because a bundle's events may lack fields that a node always sends."""
     try:
         yield
-    except (DebugCommandError, ClientError, OSError):
+    except DebugCommandError, ClientError, OSError:
         raise
     except Exception as error:
         if bundle is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -31,12 +31,11 @@ from thaiyyal.errors import ApiError
 SECTION = "Build"
 ORDER = 40
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 command = CommandGroup()
 
 
-def _field_options(function: F) -> F:
+def _field_options[F: Callable[..., Any]](function: F) -> F:
     """Add `--type` and the options whose values are passed to `read_connection_fields`."""
     for option in (
         click.option("--unset", multiple=True, metavar="FIELD", help="Remove this field. Can be repeated."),

@@ -10,15 +10,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cli.common.node_calls import FAIL_FAST
 from cli.server.chaos.network import ChaosNetwork
 from cli.server.dev_cluster import DevNode, create_dev_nodes
 from cli.server.processes import START_NODE, node_environment, parent_death_hook
 from thaiyyal.client import Client, ClientError
-
-T = TypeVar("T")
 
 VOTERS: Final = 3
 NAMES: Final = ("n1", "n2", "n3", "n4")
@@ -146,7 +144,7 @@ class ChaosCluster:
             )
 
 
-async def poll_until(probe: Callable[[], Awaitable[T | None]], what: str, timeout_s: float) -> T:
+async def poll_until[T](probe: Callable[[], Awaitable[T | None]], what: str, timeout_s: float) -> T:
     """Poll until `probe` returns a truthy value, and return it. Raises `ChaosFailed` on timeout."""
     error: object = "no answer"
     with suppress(TimeoutError):

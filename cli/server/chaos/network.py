@@ -101,7 +101,7 @@ class ChaosNetwork:
             self._pumps.add(task)
             try:
                 await self._connect(proxy, reader, writer)
-            except (OSError, asyncio.CancelledError):
+            except OSError, asyncio.CancelledError:
                 return
             finally:
                 self._pumps.discard(task)

@@ -124,7 +124,7 @@ class Field:
                     continue
                 try:
                     found.append(other.ask(method, path, body, timeout_s=10))
-                except (URLError, OSError, ValueError):
+                except URLError, OSError, ValueError:
                     continue
                 return True
             return False

@@ -66,7 +66,7 @@ def _outcome(reply: AnyReply) -> str:
     if isinstance(reply, Reply):
         try:
             code = _problem_of(reply.body).code
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             code = ""
         if code:
             return code
@@ -91,6 +91,6 @@ def describe_failed_reply(reply: AnyReply) -> str:
     """Return the readable error message of a failed reply."""
     try:
         failure = _failure_of(reply.body) if isinstance(reply, Reply) else _Failure()
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         failure = _Failure()
     return failure.detail or ": ".join(filter(None, (failure.error, failure.details))) or str(reply.status)

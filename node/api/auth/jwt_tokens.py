@@ -146,7 +146,7 @@ class JwtVerifier:
             raise Unauthenticated("the token is for another audience") from None
         except jwt.InvalidIssuerError:
             raise Unauthenticated("the token is from another issuer") from None
-        except (jwt.PyJWTError, ValueError, TypeError):
+        except jwt.PyJWTError, ValueError, TypeError:
             raise Unauthenticated(
                 "the token is not signed by the issuer, or lacks a required claim"
             ) from None
@@ -274,7 +274,7 @@ def _check_time(claims: Mapping[str, Any], now: float) -> None:
 def _time_claim(claims: Mapping[str, Any], name: str, *, default: float) -> float:
     try:
         timestamp = float(claims.get(name, default))
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         timestamp = math.nan
     if not math.isfinite(timestamp):
         raise Unauthenticated(f"the token's {name} claim is not a timestamp")

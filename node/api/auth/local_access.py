@@ -128,5 +128,5 @@ def local_subject() -> str:
 def _user() -> str:
     try:
         return getpass.getuser()
-    except (OSError, KeyError, ImportError):  # a container's user without a name
+    except OSError, KeyError, ImportError:  # a container's user without a name
         return str(os.getuid())

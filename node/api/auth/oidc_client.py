@@ -312,7 +312,7 @@ class OidcClient:
             identity = login.grants
         except NoRoleAssigned as error:
             identity = error.identity
-        except (ApiError, Unavailable):
+        except ApiError, Unavailable:
             pass  # revoke it anyway
         is_revoked = await self._revoke(refresh_token)
         if login is not None and login.refresh_token and login.refresh_token != refresh_token:

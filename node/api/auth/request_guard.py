@@ -211,7 +211,7 @@ class RequestGuard:
                     await handler.node.engine.get(
                         await resolve_execution_id(handler.node.call_leader, parameters["id"])
                     )
-        except (Unauthenticated, Forbidden, NotFound):
+        except Unauthenticated, Forbidden, NotFound:
             return False
         except ThaiyyalError:
             watches = self._node.watch, self._routing.default.node.watch

@@ -26,7 +26,7 @@ async def without_business_keys(call: Call, captured: CapturedCall) -> CapturedC
             name: msgspec.json.decode(fields[name], type=str | list[str] | None)
             for name in names & set(fields)
         }
-    except (msgspec.DecodeError, RecursionError):  # The body names no execution, or the handler rejects it.
+    except msgspec.DecodeError, RecursionError:  # The body names no execution, or the handler rejects it.
         return captured
     for name, given in named.items():
         items = [given] if isinstance(given, str) else given or []

@@ -12,7 +12,7 @@ import difflib
 import re
 from functools import cache
 from itertools import accumulate
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Raw, Struct, inspect, structs
@@ -72,10 +72,7 @@ class OperationBody(Struct, frozen=True, forbid_unknown_fields=True):
     key: ShortText | None = None
 
 
-Body = TypeVar("Body", bound=Struct)
-
-
-class BodyReader(Generic[Body]):
+class BodyReader[Body: Struct]:
     """Decodes request bodies of one struct type with a reusable decoder."""
 
     def __init__(self, kind: type[Body]) -> None:

@@ -73,7 +73,7 @@ class BodyReceiver:
         size_max = self._settings.open_body_bytes_max
         try:
             content = await self.decode(size_max, lambda: GzipFile(fileobj=BytesIO(body)).read(size_max + 1))
-        except (OSError, EOFError, zlib.error):
+        except OSError, EOFError, zlib.error:
             text = "the body has `Content-Encoding: gzip`, but is not valid gzip data, or is truncated"
             raise ApiError("malformed_http", text) from None
         if len(content) > size_max:

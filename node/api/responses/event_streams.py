@@ -14,7 +14,7 @@ from node.api.responses.replies import StreamReply
 from node.errors import Overloaded, ThaiyyalError
 
 
-def event_stream(call: Call, events: AsyncGenerator[bytes, None]) -> StreamReply:
+def event_stream(call: Call, events: AsyncGenerator[bytes]) -> StreamReply:
     """Build an event stream reply, or raise `Overloaded`. A later error becomes the stream's last event."""
     check_stream_capacity(call)
     return StreamReply(_counted(call, events), content_type="text/event-stream")
@@ -31,7 +31,7 @@ def check_stream_capacity(call: Call) -> None:
         )
 
 
-async def _counted(call: Call, events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def _counted(call: Call, events: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
     call.server.streams.used += 1
     try:
         yield b"retry: 1000\n\n"

@@ -136,7 +136,7 @@ def _read_structured_mode(sent: Value, prefix: str) -> CloudEvent:
         raise EventInvalid(f"{prefix}data_base64", "cannot be combined with `data`; send only one of them")
     try:
         content = a2b_base64(encoded, strict_mode=True)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise EventInvalid(f"{prefix}data_base64", "is not valid Base64") from None
     kind = attributes.get("datacontenttype")
     if not kind or not isinstance(kind, str):

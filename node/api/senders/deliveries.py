@@ -120,7 +120,7 @@ def _parse_if_json(value: Value) -> Value:
         return value
     try:
         return decode_whole(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return value
 
 

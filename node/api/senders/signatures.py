@@ -23,13 +23,13 @@ from base64 import urlsafe_b64decode
 from binascii import a2b_base64, unhexlify
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from node.api.senders.hmac_schemes import HASHES, HEADER_NAME, HmacScheme, parse_hmac_scheme
 from node.api.senders.parsing import is_urlencoded_form, urlencoded_pairs
 from node.language.durations import format_duration
 
-SignatureScheme: TypeAlias = str | Mapping[str, str]
+type SignatureScheme = str | Mapping[str, str]
 """The value of a webhook's `signed` setting."""
 
 signature_chars_max: Final = 4096

@@ -52,7 +52,7 @@ def tenant_scope_of(call: Call, *, all_tenants: bool = False) -> TenantScope:
     return TenantScope(None if all_tenants else call.caller.tenant)
 
 
-async def query_analytics(
+async def query_analytics[A](
     call: Call, query: AnalyticsQuery[A], *, all_tenants: bool = False
 ) -> AnalyticsResult[A]:
     """Run a query for the caller's tenant, or for all. See `AnalyticsQueryService.run_query` for the errors."""
@@ -61,7 +61,7 @@ async def query_analytics(
     )
 
 
-async def query_partition_analytics(call: Call, name: str, query: AnalyticsQuery[A]) -> AnalyticsResult[A]:
+async def query_partition_analytics[A](call: Call, name: str, query: AnalyticsQuery[A]) -> AnalyticsResult[A]:
     """Run a query on all tenants of a partition. Use this inside `gather_partitions` (partitions.py).
 
     If this node does not run the partition, the query needs `is_cross_region`.

@@ -76,7 +76,7 @@ class DeployedFunctions:
                 return await self._decrypted(tenant, value, new_key, is_whole)
             async with self._large_slots:
                 return await self._decrypted(tenant, value, new_key, is_whole)
-        except (ThaiyyalError, DecryptionFailed, ReferenceInvalid):
+        except ThaiyyalError, DecryptionFailed, ReferenceInvalid:
             return NOT_READABLE
 
     async def _decrypted(

@@ -84,7 +84,7 @@ async def request_types(
     """Return a definition that has only the `types` of the requested one."""
     try:
         return b'{"types":%b}' % (await call_leader(query)).encode()
-    except (NotFound, Forbidden, AgreementNeeded, Conflict):  # The start or the signal itself reports this.
+    except NotFound, Forbidden, AgreementNeeded, Conflict:  # The start or the signal itself reports this.
         return b"{}"
 
 
@@ -101,7 +101,7 @@ async def refuse_rounded(
             types = msgspec.convert(data, DeclaredTypes, strict=False)
             if rounded := search():
                 return rounded_decimal(types, signal, codec.decode(value), rounded, thread_steps_max)
-        except (msgspec.MsgspecError, codec.CodecError, RecursionError):
+        except msgspec.MsgspecError, codec.CodecError, RecursionError:
             pass  # The request itself reports this.
         return None
 

@@ -287,7 +287,7 @@ def read_addresses(path: Path) -> list[str]:
     """Return the addresses that earlier runs stored, or [] if they cannot be read."""
     try:
         found = json.loads(path.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     return (
         [address for address in found if isinstance(address, str)][:ADDRESSES_MAX]

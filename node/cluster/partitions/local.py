@@ -101,7 +101,7 @@ def read_directory(data_dir: Path) -> Directory:
     """Return the stored directory. It is empty if the file is missing or damaged, and is then fetched again."""
     try:
         return msgspec.msgpack.decode((data_dir / DIRECTORY_FILE).read_bytes(), type=Directory)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return Directory()
 
 

@@ -7,13 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from node.values.references import CHUNK_BYTES
 
-T = TypeVar("T")
 
-
-async def offload_if_large(size: int, work: Callable[[], T]) -> T:
+async def offload_if_large[T](size: int, work: Callable[[], T]) -> T:
     """Run `work` on `size` bytes of values, in a thread if they are large, so that the loop can run between copies."""
     return work() if size <= CHUNK_BYTES else await asyncio.to_thread(work)

@@ -334,7 +334,7 @@ class PayloadPool:
                     "a result cannot be stored yet",
                     extra={"event": "payloads.result_waits", "reason": error.message},
                 )
-            except (StorageFull, Overloaded):  # the cluster's disks, or the tenant's quota
+            except StorageFull, Overloaded:  # the cluster's disks, or the tenant's quota
                 fulls += 1
                 if fulls > STORE_FULL_RETRIES:
                     raise

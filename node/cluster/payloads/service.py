@@ -287,7 +287,7 @@ class PayloadService:
                         stored = wire.StoredCall(reference.hash, keep_s, sorted(holders))
                         try:
                             await self._call_leader(wire.STORED, wire.encode(stored), final=(Unavailable,))
-                        except (Unavailable, NotFound):
+                        except Unavailable, NotFound:
                             # the voters changed, or the pin expired
                             await asyncio.sleep(self.settings.retry_s)
                             continue
@@ -408,7 +408,7 @@ class PayloadService:
             return found
         return wire.decode_location(await self._call_leader(wire.LOOKUP, name))
 
-    async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes, None]:
+    async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes]:
         """Yield the chunks of a tenant's payload, from this disk or other nodes. Raises `NotFound` or
         `Unavailable`.
         """

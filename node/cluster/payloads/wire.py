@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -11,8 +11,6 @@ from msgspec import Struct
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadView
 from node.errors import Unavailable
-
-T = TypeVar("T")
 
 PIN: Final = "payloads.pin"  # served by the leader
 STORED: Final = "payloads.stored"  # served by the leader
@@ -75,7 +73,7 @@ decode_relay: Final = msgspec.msgpack.Decoder(RelayCall).decode
 decode_location: Final = msgspec.msgpack.Decoder(PayloadLocation).decode
 
 
-def decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
+def decoded[T](decode: Callable[[bytes], T], payload: bytes) -> T:
     """Decode a message. Raises `Unavailable` if it is malformed."""
     try:
         return decode(payload)

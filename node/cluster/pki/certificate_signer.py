@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -37,8 +37,6 @@ SIGN: Final = "join.sign"
 CA_KEY: Final = "join.ca_key"
 _TIMEOUT_S: Final = 15.0
 _CHECK_INTERVAL_S: Final = 1.0
-
-_T = TypeVar("_T")
 
 
 class _Admission(Struct, frozen=True):
@@ -291,7 +289,7 @@ def decode_admission(payload: bytes) -> tuple[bytes, ClusterMember]:
     return admission.token_hash, member
 
 
-def _decode(payload: bytes, kind: type[_T]) -> _T:
+def _decode[T](payload: bytes, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(payload, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

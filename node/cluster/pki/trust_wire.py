@@ -5,7 +5,7 @@ They are encoded as msgpack maps, and unknown fields are ignored.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -17,8 +17,6 @@ RENEW: Final = "trust.renew"  # the leader issues a certificate for the caller
 TRUST_PATH: Final = "/cluster/trust"  # served by any node, for nodes that find no leader
 ANSWER_BYTES_MAX: Final = 1024 * 1024
 REMOVED_MAX: Final = 10_000  # ids per response; only nodes whose certificates may still be valid
-
-_T = TypeVar("_T")
 
 
 class TrustPoll(Struct, frozen=True, kw_only=True):
@@ -54,7 +52,7 @@ class RenewalRequest(Struct, frozen=True, kw_only=True):
 encode: Final = msgspec.msgpack.Encoder().encode
 
 
-def decode(payload: bytes, kind: type[_T]) -> _T:
+def decode[T](payload: bytes, kind: type[T]) -> T:
     """Decode a trust message. Raises `RequestInvalid`."""
     try:
         return msgspec.msgpack.decode(payload, type=kind)

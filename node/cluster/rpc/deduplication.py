@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Deduplicator(Generic[T]):
+class Deduplicator[T]:
     """Tracks running operations, and the outcomes of those that finished in the last `keep_s` seconds.
 
     At most `kept_max` outcomes are retained, and the oldest are evicted first. They matter only for requests that a

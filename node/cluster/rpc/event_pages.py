@@ -17,7 +17,7 @@ _EVENTS_WAITING_MAX: Final = 1000  # unsent events at which reading pauses
 
 async def event_pages(
     coordinator: Coordinator, execution_id: str, after: int, *, stale: bool = False
-) -> AsyncGenerator[list[ExecutionEvent], None]:
+) -> AsyncGenerator[list[ExecutionEvent]]:
     """Yield an execution's events, with those that are available at the same time in one list."""
     waiting: deque[ExecutionEvent] = deque()
     changed = asyncio.Event()

@@ -30,7 +30,6 @@ from typing import (
     Any,
     ClassVar,
     Final,
-    Generic,
     Literal,
     Protocol,
     TypeVar,
@@ -48,7 +47,6 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 A = TypeVar("A")
-R = TypeVar("R", bound=Struct)
 
 COMMAND: Final = "engine.command"
 
@@ -61,7 +59,7 @@ When the request is sent, the key is scoped to the tenant and prevented from rev
 """
 
 
-class Query(Struct, Generic[A], frozen=True, array_like=True):
+class Query[A](Struct, frozen=True, array_like=True):
     """A read-only request to the leader, which is safe to retry."""
 
     method: ClassVar[str]
@@ -84,7 +82,7 @@ class Query(Struct, Generic[A], frozen=True, array_like=True):
         raise NotImplementedError
 
 
-class Mutation(Struct, Generic[A], frozen=True, array_like=True):
+class Mutation[A](Struct, frozen=True, array_like=True):
     """A request that changes state. Each leader executes it at most once."""
 
     method: ClassVar[str] = COMMAND
@@ -105,19 +103,19 @@ class Mutation(Struct, Generic[A], frozen=True, array_like=True):
         raise NotImplementedError
 
 
-async def execute_linearizable(query: Query[A], leader: Coordinator) -> A:
+async def execute_linearizable[A](query: Query[A], leader: Coordinator) -> A:
     """Execute the query after a read barrier, so that it sees all acknowledged writes. Raises `NotLeader`."""
     await leader.commands.read_barrier()
     return await execute_if_served(query, leader)
 
 
-async def execute_if_served(query: Query[A], replica: Coordinator) -> A:
+async def execute_if_served[A](query: Query[A], replica: Coordinator) -> A:
     """Execute the query on this replica. Raises `WrongPartition` if the replica does not serve the tenant."""
     replica.commands.check_query(query)
     return await query.execute(replica)
 
 
-def with_key(request: R) -> R:
+def with_key[R: Struct](request: R) -> R:
     """Give a mutation a unique idempotency key if it has a field for one, and that is empty."""
     found = once_key_of(request.__class__)
     if found is None or getattr(request, found[0]):

@@ -35,7 +35,7 @@ _PATIENCE_S: Final = 0.025
 _current_batcher: ContextVar[_ReadBatcher | None] = ContextVar("thaiyyal_together", default=None)
 
 
-async def run_batched(
+async def run_batched[T](
     works: Sequence[Callable[[], Coroutine[Any, Any, T]]], read_many: ReadMany | None
 ) -> list[T]:
     """Run each function in its own task and return the results in order, or raise the first one's error.

@@ -7,7 +7,7 @@ Values stay in the workflow language's own encoding, and are never JSON.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -37,9 +37,6 @@ from node.errors import (
     error_location,
 )
 from node.identity.node_roles import NodeRole
-
-T = TypeVar("T")
-C = TypeVar("C")
 
 START: Final = "engine.start"
 GET: Final = "engine.get"
@@ -121,7 +118,7 @@ class EventsCall(Struct, frozen=True, array_like=True):
     after: int
 
 
-class CommandCall(Struct, Generic[C], frozen=True, array_like=True):
+class CommandCall[C](Struct, frozen=True, array_like=True):
     """A mutation to execute once. Retries have the same `operation`. See `StartCall` for `term` and `in_doubt`."""
 
     term: int
@@ -222,7 +219,7 @@ def _build_error(error: WireError) -> ThaiyyalError:
     return _PLAIN.get(error.code, OutcomeUnknown)(error.message)
 
 
-def decoded(payload: bytes, kind: type[T]) -> T:
+def decoded[T](payload: bytes, kind: type[T]) -> T:
     """Decode a message. Raises `Unavailable` if it is malformed."""
     any_kind: Any = kind
     try:

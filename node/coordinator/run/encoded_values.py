@@ -42,7 +42,7 @@ def item_text(encoded: bytes | None) -> str:
         return ""
     try:
         return preview_value(codec.decode(encoded)["item"])
-    except (codec.CodecError, KeyError, TypeError):
+    except codec.CodecError, KeyError, TypeError:
         return ""
 
 

@@ -21,7 +21,7 @@ proposed until all members support the feature level that introduces it (feature
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -89,10 +89,7 @@ class InternalCommand(Command, frozen=True):
         """Return None, because internal commands are not audited."""
 
 
-C = TypeVar("C", bound=Command)
-
-
-class Batch(Struct, Generic[C], frozen=True, array_like=True, tag=1):
+class Batch[C: Command](Struct, frozen=True, array_like=True, tag=1):
     """Commands that share one timestamp. They are applied in order, and each produces one response."""
 
     now: float  # cluster time of the proposer

@@ -14,16 +14,13 @@ The movers of the core tables are in core_movers.py, because `State` imports the
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Columns, TableMover
 from node.tenants import name_of
-
-K = TypeVar("K")
-R = TypeVar("R")
 
 PAGE_KEYS: Final = 1000
 """The number of keys that a scan examines before it lets the event loop run."""
@@ -71,7 +68,7 @@ def tenant_in_name(key: Any) -> str:
     return name_of(first_column(key))[0]
 
 
-class RowMover(TableMover, Generic[K, R]):
+class RowMover[K, R](TableMover):
     """Finds, converts, stores and deletes the rows of a tenant in one table."""
 
     def __init__(

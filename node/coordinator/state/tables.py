@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Sequence, ValuesView
 from operator import attrgetter
 from sys import intern
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, Literal, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, TypeVar, cast, get_args
 
 import msgspec
 from msgspec import Struct
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
 K = TypeVar("K")
 R = TypeVar("R")
-T = TypeVar("T", bound="Rows[Any, Any]")
 
 Home = Literal["cluster", "tenant", "slice"]
 Columns = tuple[Any, ...]
@@ -296,7 +295,7 @@ class SqliteTable:
         self.has_blob = named[-1] == "row"
 
 
-class Table(SqliteTable, Generic[T]):
+class Table[T: "Rows[Any, Any]"](SqliteTable):
     """A replicated table of rows by key.
 
     A column named `row` holds the whole row as msgpack. Otherwise, the columns after the key are the row's fields.

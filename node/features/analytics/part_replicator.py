@@ -264,7 +264,7 @@ class PartReplicator:
                     yield chunk
 
 
-async def read_file_chunks(path: Path) -> AsyncGenerator[bytes, None]:
+async def read_file_chunks(path: Path) -> AsyncGenerator[bytes]:
     """Yield the content of a file in chunks. Raises Unavailable if it cannot be read."""
     try:
         with await _open_file(path, "rb") as file:

@@ -97,7 +97,7 @@ async def fetch_leader_position(node: NodeContext) -> LeaderPosition | None:
             await node.calls.call(leader, LEADER_POSITION_METHOD, b"", timeout_s=_LEADER_POSITION_TIMEOUT_S),
             type=LeaderPosition,
         )
-    except (ThaiyyalError, msgspec.MsgspecError):
+    except ThaiyyalError, msgspec.MsgspecError:
         return None
 
 

@@ -109,7 +109,7 @@ class AnalyticsQueryRouter:
 
     async def run_query_with_file(
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
-    ) -> tuple[AnalyticsResult[A], AsyncGenerator[bytes, None]]:
+    ) -> tuple[AnalyticsResult[A], AsyncGenerator[bytes]]:
         """Run a query like `run_query`, and also return a stream of its `OUTPUT_FILE`.
 
         The caller must read the stream to its end or close it.
@@ -211,7 +211,7 @@ class AnalyticsQueryRouter:
     def _reaches(self, voter: str) -> bool:
         return voter == self.node.node_id or self.node.calls.reaches(voter)
 
-    async def _chunks(self, voter: str, request: _QueryRequest, s_max: float) -> AsyncGenerator[bytes, None]:
+    async def _chunks(self, voter: str, request: _QueryRequest, s_max: float) -> AsyncGenerator[bytes]:
         chunks = self.node.calls.stream(voter, QUERY_METHOD, msgspec.msgpack.encode(request))
         wait_s = limits.turn_s_max + START_S_MAX + 2 * (CATCH_UP_S + s_max)
         try:
@@ -262,7 +262,7 @@ def _is_voter_failure(error: ThaiyyalError) -> bool:
     return isinstance(error, Unavailable | OutcomeUnknown) and getattr(error, "limit", "") != "query_process"
 
 
-async def _read_response(chunks: AsyncIterator[bytes], query: AnalyticsQuery[A]) -> AnalyticsResult[A]:
+async def _read_response[A](chunks: AsyncIterator[bytes], query: AnalyticsQuery[A]) -> AnalyticsResult[A]:
     try:
         head = msgspec.msgpack.decode(await anext(chunks), type=_ResponseHeader)
         if head.is_declined:

@@ -7,7 +7,7 @@ import logging
 from collections.abc import AsyncIterator
 from datetime import datetime
 from io import BytesIO
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Struct
 
@@ -52,7 +52,6 @@ from node.pages import Page
 from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
 
 TAG: Final = "cluster"
-T = TypeVar("T")
 _PERIODS_AT_ONCE: Final = 500
 
 log = logging.getLogger(__name__)
@@ -156,7 +155,7 @@ async def pending_periods(
     return await _query_in(call, partition, ListPendingPeriods(limit, cursor or ""))
 
 
-async def _query_in(call: Call, partition: str, query: Query[T]) -> T:
+async def _query_in[T](call: Call, partition: str, query: Query[T]) -> T:
     if not call.node.partitions.directory.partitions:
         return await call.call_leader(query)
     results = await gather_partitions(call, [partition], lambda name: query_partition(call, name, query))

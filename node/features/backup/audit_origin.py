@@ -43,5 +43,5 @@ def previous_cluster_id(data_dir: Path) -> str:
     moved = sorted(data_dir.glob("security.old-*"), key=lambda path: (len(path.name), path.name))
     try:
         return msgspec.json.decode((moved[-1] / "cluster.json").read_bytes(), type=_ClusterFile).cluster_id
-    except (IndexError, OSError, msgspec.DecodeError):
+    except IndexError, OSError, msgspec.DecodeError:
         return ""

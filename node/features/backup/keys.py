@@ -63,7 +63,7 @@ def find_newer_key_file(header: BackupHeader, directories: Iterable[Path]) -> Pa
         try:
             with path.open("rb") as source:
                 other = BackupDecoder(source, str(path), KEY_FILE_MAGIC).header
-        except (OSError, BackupInvalid):
+        except OSError, BackupInvalid:
             continue  # unreadable, or not a key file
         if (
             other.lineage == header.lineage or is_same_partition(header, other)

@@ -102,7 +102,7 @@ async def changes(call: Call) -> AnyReply:
     return event_stream(call, _changes(call))
 
 
-async def _changes(call: Call) -> AsyncGenerator[bytes, None]:
+async def _changes(call: Call) -> AsyncGenerator[bytes]:
     loop = asyncio.get_running_loop()
     last_index = await _applied_index(call.node.engine)
     pause_s, notified_at = QUIET_S, loop.time()

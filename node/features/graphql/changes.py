@@ -146,7 +146,7 @@ class ChangeSubscriptions:
         index: int | None,
         *,
         is_resumed: bool,
-    ) -> AsyncGenerator[SubscriptionMessage | None, None]:
+    ) -> AsyncGenerator[SubscriptionMessage | None]:
         """Yield messages for the changes after the log entry `index`, indefinitely.
 
         `is_resumed` means that the subscriber has earlier state, and it is unknown which executions were running in it.

@@ -40,7 +40,7 @@ def index_of(cluster_id: str, cursor: str) -> int | None:
     """
     try:
         fingerprint, indexes = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         advice = "Pass the value of `changesCursor`, or the `cursor` of a message."
         raise ApiError(
             "invalid_value", f"after: {cursor[:100]!r} is not a valid changes cursor", what_to_do=advice

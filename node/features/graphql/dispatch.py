@@ -44,7 +44,7 @@ REAUTHENTICATE_S: Final = 2.0
 Together with one tick and a worker's cache, this lets a revoked token work for at most 8 seconds.
 """
 
-SubscriptionStream = AsyncGenerator[SubscriptionMessage | None, None]
+SubscriptionStream = AsyncGenerator[SubscriptionMessage | None]
 """The messages of a subscription, with None after each second without one.
 
 Raises `ThaiyyalError` if the client must subscribe again, and specifically `Unauthenticated` if it has lost access.

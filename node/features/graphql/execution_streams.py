@@ -86,7 +86,7 @@ def _numbers_of(cursor: str) -> dict[str, int]:
     try:
         packed = base64.urlsafe_b64decode(cursor[:_CURSOR_CHARS_MAX] + "==")
         return msgspec.msgpack.decode(packed, type=dict[str, int])
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         advice = "Pass the `extensions.cursor` of a `logs` message."
         raise ApiError(
             "invalid_value", f"after: {cursor[:100]!r} is not a valid log cursor", what_to_do=advice
@@ -103,7 +103,7 @@ async def follow(
     subscribed: SubscriptionSpec,
     parts: AsyncIterator[bytes] | None,
     position: ExecutionStreamPosition,
-) -> AsyncGenerator[SubscriptionMessage | None, None]:
+) -> AsyncGenerator[SubscriptionMessage | None]:
     """Yield messages until the execution ends, and None after each second without one.
 
     `parts` is the route's stream, which this function closes, or None if nothing more will arrive. Raises `Unavailable`

@@ -316,7 +316,7 @@ class _SocketSession:
                 try:
                     async with asyncio.timeout(self._server.node.settings.stall_timeout_s):
                         await self._socket.send_frame(self._outbox.pop(written), WSMsgType.TEXT)
-                except (TimeoutError, ConnectionError):
+                except TimeoutError, ConnectionError:
                     if self._request.transport is not None:
                         self._request.transport.abort()
                     raise _CloseSocket(1001, "the client is not reading") from None
@@ -338,7 +338,7 @@ def _headers_in(payload: Raw) -> dict[str, str]:
         given: dict[str, Any] = (
             msgspec.json.decode(bytes(payload) or b"null", type=dict[str, Any] | None) or {}
         )
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         raise _CloseSocket(4400, "the payload of `connection_init` must be an object") from None
     if isinstance(given.get("headers"), dict):
         given |= given["headers"]

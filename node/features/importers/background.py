@@ -63,6 +63,6 @@ async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
             "workflows import`"
         )
         raise TooLarge(text) from None
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         raise Unavailable("the import process exited; see the node's log") from None
     return msgspec.msgpack.decode(response, type=ImportResponse)

@@ -251,7 +251,7 @@ class WorkflowAnalysis:
 async def _step_input_usage(leader: Coordinator, payload: bytes, plan: bytes) -> dict[str, EdgeInputUsage]:
     try:
         return dict((await leader.definition_cache.compiled(payload, plan)).takes)
-    except (Conflict, RequestInvalid):  # This node lacks some of the step types.
+    except Conflict, RequestInvalid:  # This node lacks some of the step types.
         return {}
 
 

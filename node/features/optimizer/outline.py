@@ -134,7 +134,7 @@ class WorkflowOutline:
     def _compile(self, payload: bytes, default_effect: str) -> Plan:
         try:
             names = placeholder_step_types(parse_definition_json(payload)).keys() - LEVEL1.keys()
-        except (ValueError, RecursionError, AttributeError):
+        except ValueError, RecursionError, AttributeError:
             names = set()  # The loader reports the error.
         registry = {
             name: placeholder_step_type(name, self._effects.get(name, default_effect)) for name in names

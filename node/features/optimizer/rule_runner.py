@@ -73,7 +73,7 @@ def run_rule(
     try:
         outline = WorkflowOutline(query.payload, query.control)
         apply_edits(query.payload, ())
-    except (LoadError, PatchInvalid):
+    except LoadError, PatchInvalid:
         # The definition cannot be patched: an earlier release stored it, or it has a duplicate key.
         return RuleResult()
     others = {number: each for number, each in query.others.items() if number != query.version}

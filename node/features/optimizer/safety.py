@@ -73,7 +73,7 @@ def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_cal
         yield "it adds, removes or reorders steps"
     try:
         after = before.with_payload(apply_edits(before.payload, edits))
-    except (PatchInvalid, LoadError):
+    except PatchInvalid, LoadError:
         yield "it does not apply to the definition"
         return
     for edit in fields:

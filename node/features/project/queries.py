@@ -102,9 +102,9 @@ class AssignResourcesMutation(Mutation[list[tuple[str, str]]], frozen=True, tag=
                 is_allowed = kind not in _EXTRA_PERMISSIONS or leader.authorizer.may(
                     *_EXTRA_PERMISSIONS[kind]
                 )
-            except (AgreementNeeded, LoginTooOld):
+            except AgreementNeeded, LoginTooOld:
                 raise
-            except (Forbidden, NotFound):
+            except Forbidden, NotFound:
                 is_allowed = False
             (allowed if is_allowed else skipped).append((kind, name))
         if allowed:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import TypeVar
 
 from msgspec.structs import asdict, replace
 
@@ -12,8 +11,6 @@ from node.coordinator.interface.views import QueueDemand, QueueDemandInRegions, 
 from node.features.queues.pool_demand import MemberCapacity, PoolDemand, WorkGroup
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY, amounts_of
-
-T = TypeVar("T")
 
 
 def merge_queues(lists: Iterable[list[QueueView]]) -> list[QueueView]:
@@ -34,7 +31,7 @@ def merge_pools(pools: Sequence[PoolDemand]) -> PoolDemand:
     )
 
 
-def _merge(lists: Iterable[list[T]], key: Callable[[T], Hashable], add: Callable[[T, T], T]) -> list[T]:
+def _merge[T](lists: Iterable[list[T]], key: Callable[[T], Hashable], add: Callable[[T, T], T]) -> list[T]:
     merged: dict[Hashable, T] = {}
     for items in lists:
         for item in items:

@@ -65,7 +65,7 @@ class FileStoreReader:
                 root = Path(os.path.realpath(self._config.folder_of(tenant), strict=True))
                 found = self._resolve_inside(root, root / path)
                 return self._fields(root, found) if found.is_dir() else _read_text(found, "the file")
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 continue
             except PermissionError:
                 raise SecretDenied("the node's user may not read it") from None

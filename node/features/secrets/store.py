@@ -123,7 +123,7 @@ def select_field(value: Any, field: str) -> Any:
     if field and isinstance(value, str):
         try:
             value = msgspec.json.decode(value, type=dict[str, Any])
-        except (msgspec.MsgspecError, RecursionError):
+        except msgspec.MsgspecError, RecursionError:
             raise SecretUnusable("it is not a JSON object, so it has no fields") from None
     if field and field != ALL_FIELDS:
         if value.get(field) is None:
@@ -147,7 +147,7 @@ def select_field(value: Any, field: str) -> Any:
         raise too_large("it")
     try:
         msgspec.msgpack.encode(value)
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         raise SecretUnusable(
             "it contains a number of more than 64 bits, or text that is not valid Unicode"
         ) from None

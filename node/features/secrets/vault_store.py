@@ -239,7 +239,7 @@ class _VaultSession:
         status = response.status_code
         try:
             body = response.json() if response.content else {}
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             body = None
         if not isinstance(body, dict):
             if is_secret_path and status == 200:  # for example `pki/ca/pem`

@@ -217,7 +217,7 @@ async def get_catalogue_file(call: Call) -> AnyReply:
     call.query()
     chunks = await read_package_file(call, call.parameters["name"], call.parameters["file"])
 
-    async def parts() -> AsyncGenerator[bytes, None]:
+    async def parts() -> AsyncGenerator[bytes]:
         with call.server.singleton(PayloadTransferLimits).downloads.reserve():
             async with aclosing(chunks):
                 first = await anext(chunks)

@@ -261,7 +261,7 @@ async def _fetch_in_subprocess(
         return CatalogueFetchFailed(
             f"it was not fetched and checked within {fetch_s_max:g} s (limit: fetch_s_max)"
         )
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         return CatalogueFetchFailed(
             "the process that was reading it exited: the catalogue may be too large or damaged; see the "
             "node's log"

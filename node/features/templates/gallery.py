@@ -101,7 +101,7 @@ async def current_entry(call: Call, catalogue: str, name: str) -> CatalogueEntry
     return loaded.manifest.entry(name)
 
 
-async def read_package_file(call: Call, catalogue: str, file: str) -> AsyncGenerator[bytes, None]:
+async def read_package_file(call: Call, catalogue: str, file: str) -> AsyncGenerator[bytes]:
     """Return the chunks of a file under the catalogue's `packages/`. Raises `NotFound`."""
     loaded = await catalogue_for(call, catalogue)
     found = next((each for each in loaded.manifest.packages if each.file == file), None)

@@ -55,7 +55,7 @@ class GitCatalogueSource:
         self.commit = unless
         try:
             self._fetch(requests, ref, unless.encode())
-        except (CatalogueRefused, MemoryError):
+        except CatalogueRefused, MemoryError:
             raise
         except Exception as error:  # dulwich's errors for bad server data have no common base class
             detail = f"{type(error).__name__}: {str(error)[:300]}"

@@ -99,7 +99,7 @@ async def store_file(payloads: PayloadService, file: Path, owner: str, keep_s: f
     return (await payloads.keep(_FileAsBytesValue(file), tenant=owner, keep_s=keep_s)).hash.hex()
 
 
-async def read_stored_file(payloads: PayloadService, payload: str, owner: str) -> AsyncGenerator[bytes, None]:
+async def read_stored_file(payloads: PayloadService, payload: str, owner: str) -> AsyncGenerator[bytes]:
     """Yield the content of a payload written by `store_file`. Raises `NotFound` or `Unavailable`."""
     offset = _HEADER_BYTES
     async with aclosing(payloads.read(bytes.fromhex(payload), owner)) as chunks:

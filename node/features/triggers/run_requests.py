@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -27,7 +27,6 @@ from node.language.v2.expressions.time_zones import with_offset, zone_of
 from node.language.values import Value
 from node.values.policy_keys import KEY_CHARS_MAX, why_invalid_business_key
 
-T = TypeVar("T")
 WORK_MAX: Final = 100_000
 """The evaluation budget (`ExpressionScope.work_left`) for all inputs of a run: about 0.1 s on the leader."""
 _UNKNOWN_REQUEST_FIELD: Final = re.compile(
@@ -206,7 +205,7 @@ def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
     return _render(inputs, schedule, codec.encode) if inputs else None
 
 
-def _render(inputs: bytes, schedule: dict[str, Any], encode: Callable[[dict[str, Value]], T]) -> T:
+def _render[T](inputs: bytes, schedule: dict[str, Any], encode: Callable[[dict[str, Value]], T]) -> T:
     scope = ExpressionScope(_names(schedule))
     scope.work_left = WORK_MAX
     what = "the inputs of the schedule"

@@ -84,7 +84,7 @@ class _Handover:
 
 # Called with each result. Returns the value that later steps see, for example after a codec round trip.
 _AfterStep = Callable[[StepPlan, Value], Value]
-_Walk = Generator[_Handover, Any, None]
+_Walk = Generator[_Handover, Any]
 
 
 def _walk(

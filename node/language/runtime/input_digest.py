@@ -63,6 +63,6 @@ def compute_input_digest(plan: Plan, step: StepPlan, state: RunState, services: 
             data = {**data, **data.template.fill(scope)}
         edge_inputs = inputs if taken == "all" else inputs[:1] if taken == "first" else []
         request = codec.encode([step.id, step.type, dict(data or {}), edge_inputs])
-    except (ExpressionError, WorkflowError, RecursionError):
+    except ExpressionError, WorkflowError, RecursionError:
         return ""
     return blake2b(request, digest_size=_DIGEST_BYTES).hexdigest()

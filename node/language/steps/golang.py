@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 INT_MIN: Final = -(2**63)
-
-_T = TypeVar("_T")
 
 
 def go_int(number: float) -> int:
@@ -63,7 +61,7 @@ def _quoted_time_char(char: str) -> str:
 _BLOCK = 20  # Go's sort.SliceStable: insertion sort of blocks of 20, then merges
 
 
-def stable_sort(items: list[_T], less: Callable[[_T, _T], bool]) -> None:
+def stable_sort[T](items: list[T], less: Callable[[T, T], bool]) -> None:
     """Sort in place with exactly the algorithm of Go's `sort.SliceStable`.
 
     Any stable sort gives the same result if `less` is a strict weak order. With mixed types or NaN it is not, and the
@@ -79,7 +77,7 @@ def stable_sort(items: list[_T], less: Callable[[_T, _T], bool]) -> None:
         block *= 2
 
 
-def _insertion_sort(items: list[_T], start: int, end: int, less: Callable[[_T, _T], bool]) -> None:
+def _insertion_sort[T](items: list[T], start: int, end: int, less: Callable[[T, T], bool]) -> None:
     for i in range(start + 1, end):
         j = i
         while j > start and less(items[j], items[j - 1]):
@@ -87,7 +85,7 @@ def _insertion_sort(items: list[_T], start: int, end: int, less: Callable[[_T, _
             j -= 1
 
 
-def _merge(items: list[_T], low: int, middle: int, high: int, less: Callable[[_T, _T], bool]) -> None:
+def _merge[T](items: list[T], low: int, middle: int, high: int, less: Callable[[T, T], bool]) -> None:
     """Merge `items[low:middle]` and `items[middle:high]` in place, with Go's SymMerge (Kim and Kutzner)."""
     if middle - low == 1:
         left, right = middle, high

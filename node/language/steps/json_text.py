@@ -109,7 +109,7 @@ def is_json(text: str) -> bool:
     """Return whether the whole text is a single JSON value."""
     try:
         _value, end = _FLOATS.raw_decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return not text[end:].strip(" \t\r\n")
 

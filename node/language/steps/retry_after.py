@@ -34,6 +34,6 @@ def _date(text: str) -> datetime | None:
         return None
     try:
         found = parsedate_to_datetime(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return found if found.tzinfo is not None else found.replace(tzinfo=UTC)

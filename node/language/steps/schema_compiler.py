@@ -183,7 +183,7 @@ class _Compiler:
             resolved = resolver.lookup(reference)
         except PointerToNowhere as error:
             raise SchemaInvalid(f"Object has no key '{error.ref.rpartition('/')[2]}'") from None
-        except (NoSuchResource, Unresolvable, ValueError):
+        except NoSuchResource, Unresolvable, ValueError:
             raise SchemaInvalid(
                 f"$ref {reference!r} leads outside the schema; only references within it are followed"
             ) from None

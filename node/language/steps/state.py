@@ -308,7 +308,7 @@ _EPOCH = datetime.fromisoformat("1970-01-01T00:00:00+00:00")
 def _from_epoch(seconds: int, milliseconds: int, zone: tzinfo) -> datetime:
     try:
         return (_EPOCH + timedelta(seconds=seconds, milliseconds=milliseconds)).astimezone(zone)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise ValueError("time is outside the years 1 to 9999") from None
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from graphlib import CycleError, TopologicalSorter
 from itertools import count
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from node.language.analysis.renamer import names_set_by, with_inputs_renamed, with_steps_renamed
 from node.language.versions.difference import (
@@ -27,8 +27,6 @@ from node.language.versions.difference import (
     steps_of,
 )
 from node.language.versions.fingerprint import EDGE_FLOW_KEYS, STEP_LAYOUT_KEYS
-
-Key = TypeVar("Key")
 
 _LAYOUT_KEYS: Final = STEP_LAYOUT_KEYS | {"x", "y", "viewport"}
 """The keys for position and size, which never cause a conflict."""
@@ -298,7 +296,7 @@ def _rename_colliding_edges(
     return changed
 
 
-def _merge_order(base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]) -> list[Key]:
+def _merge_order[Key](base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]) -> list[Key]:
     """Return the keys of both sides, in our order if we reordered them and otherwise in theirs.
 
     A key that only the other side has stays before the key that follows it there.
@@ -324,7 +322,7 @@ def _merge_order(base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]
     return found + _interleaved(own, run, positions)
 
 
-def _interleaved(one: list[Key], other: list[Key], positions: dict[Key, int]) -> list[Key]:
+def _interleaved[Key](one: list[Key], other: list[Key], positions: dict[Key, int]) -> list[Key]:
     """Interleave two runs of keys that lie between the same shared keys.
 
     A new key retains its position relative to the base keys in its run. If each side replaced one operand of a

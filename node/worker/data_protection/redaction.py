@@ -222,7 +222,7 @@ def _replace_truncated(text: str, form: str, placeholder: str, *, is_data: bool)
     return "".join([*parts, text[done:]])
 
 
-def _replace_all(text: AnyStr, placeholders: Mapping[AnyStr, AnyStr]) -> AnyStr:
+def _replace_all[AnyStr: (bytes, str)](text: AnyStr, placeholders: Mapping[AnyStr, AnyStr]) -> AnyStr:
     """Replace all matches from left to right, preferring the longest.
 
     This avoids `re`, which caches its patterns and takes seconds for a large secret.
@@ -259,7 +259,7 @@ def _confidential_fields(name: str, text: str) -> Iterator[tuple[str, str]]:
     """
     try:
         pending = [(name, "", json.loads(text, strict=False))]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     while pending:
         path, key, value = pending.pop()

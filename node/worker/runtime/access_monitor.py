@@ -216,7 +216,7 @@ def _port(given: object) -> int:
     text = _text(given)
     try:
         return _port(int(text)) if text.isdecimal() else socket.getservbyname(text, "tcp") if text else 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -21,7 +21,7 @@ def peak_memory_bytes() -> int:
             reset.write(b"5")  # Reset the peak (proc(5)).
         at = status.index(_PEAK) + len(_PEAK)
         return int(status[at : status.index(b"kB", at)]) * 1024
-    except (OSError, ValueError):  # Without /proc, use the peak since the process started.
+    except OSError, ValueError:  # Without /proc, use the peak since the process started.
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 

@@ -98,7 +98,7 @@ class RunnerSupervisor:
         try:
             self.resize(count)
             await self._started
-        except (WorkerStartFailed, asyncio.CancelledError):
+        except WorkerStartFailed, asyncio.CancelledError:
             await self.close()
             raise
 

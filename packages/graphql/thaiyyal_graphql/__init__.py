@@ -167,7 +167,7 @@ def _request(kind: str, document: str, variables: Json) -> Json:
 def _result_of(body: bytes) -> Result | None:
     try:
         given = read_json(body)
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return None
     if not isinstance(given, dict) or not (isinstance(given.get("data"), dict) or given.get("errors")):
         return None
@@ -213,5 +213,5 @@ def _refill_s(extensions: Json) -> int:
         bucket = cost["throttleStatus"]
         missing = float(cost["requestedQueryCost"]) - float(bucket["currentlyAvailable"])
         return max(math.ceil(missing / float(bucket["restoreRate"])), 0)
-    except (LookupError, TypeError, ValueError, ArithmeticError):
+    except LookupError, TypeError, ValueError, ArithmeticError:
         return 0

@@ -86,7 +86,7 @@ def _peak_bytes() -> int:
     try:
         with open("/proc/self/status", "rb") as status:
             return next(int(line.split()[1]) for line in status if line.startswith(b"VmHWM:")) << 10
-    except (OSError, StopIteration):
+    except OSError, StopIteration:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << (0 if sys.platform == "darwin" else 10)
 
 

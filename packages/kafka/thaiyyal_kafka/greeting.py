@@ -47,7 +47,7 @@ class Greeting:
                 await self._scram(f"sha{mechanism[-3:]}", user=user, password=password)
         try:
             await self._ask(_METADATA, struct.pack(">i?", 0, False))
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             if user:
                 raise
             raise NotLetIn from None  # The broker served only the version request, which needs no login.

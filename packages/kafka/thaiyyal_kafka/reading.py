@@ -185,7 +185,7 @@ def _shaped(message: Any, wanted: Format) -> dict[str, Any]:
     body, key, time_ms = read_body(message.value(), wanted), message.key(), message.timestamp()[1]
     try:
         headers = {name: raw if raw is None else text_or_bytes(raw) for name, raw in message.headers() or ()}
-    except (UnicodeDecodeError, SystemError):
+    except UnicodeDecodeError, SystemError:
         headers, body["problem"] = {}, "the name of a header is not UTF-8"
     return {
         **body,

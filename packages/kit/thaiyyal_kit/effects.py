@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from thaiyyal import StepFailed
 
-_E = TypeVar("_E", bound=StepFailed)
 
-
-def no_effect(error: _E) -> _E:
+def no_effect[E: StepFailed](error: E) -> E:
     """Declare that the write was refused or not sent, and return the error."""
     error.no_effect = True
     return error

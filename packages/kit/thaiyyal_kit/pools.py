@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from thaiyyal import ConnectionFailed
 from thaiyyal_kit.effects import before_write
@@ -24,19 +24,16 @@ class Kept(Protocol):
         """Close the session, and cancel any running operation. This never raises."""
 
 
-_S = TypeVar("_S", bound=Kept)
-
-
-class Sessions(Generic[_S]):
+class Sessions[S: Kept]:
     """A pool of at most `size` sessions. Steps wait when all are in use."""
 
-    def __init__(self, connect: Callable[[], Awaitable[_S]], size: int) -> None:
+    def __init__(self, connect: Callable[[], Awaitable[S]], size: int) -> None:
         if not 1 <= size <= size_max:
             text = f"sessions_max is {size}: give a number from 1 to {size_max}"
             raise ConnectionFailed(text, field="sessions_max", retryable=False)
         self._connect = connect
         self._free = asyncio.Semaphore(size)
-        self._idle: list[tuple[float, _S]] = []  # the oldest first
+        self._idle: list[tuple[float, S]] = []  # the oldest first
         self._expires_at: dict[int, float] = {}  # The key is the `id` of a session that may be reused.
         self._is_closed = False
 
@@ -47,7 +44,7 @@ class Sessions(Generic[_S]):
         self._is_closed = True
         await self.drop_idle()
 
-    async def take(self) -> _S:
+    async def take(self) -> S:
         """Return a session, which the caller must pass to `give_back`. Raises ConnectionFailed."""
         await self._free.acquire()
         try:
@@ -66,7 +63,7 @@ class Sessions(Generic[_S]):
             self._free.release()
             raise
 
-    async def give_back(self, session: _S, *, is_clean: bool) -> None:
+    async def give_back(self, session: S, *, is_clean: bool) -> None:
         try:
             if is_clean and not self._is_closed and self._is_current(session):
                 self._idle.append((time.monotonic(), session))
@@ -81,9 +78,9 @@ class Sessions(Generic[_S]):
         while self._idle:
             await self._idle.pop()[1].close()
 
-    def _is_current(self, session: _S) -> bool:
+    def _is_current(self, session: S) -> bool:
         return time.monotonic() < self._expires_at.get(id(session), 0.0)
 
-    async def _discard(self, session: _S) -> None:
+    async def _discard(self, session: S) -> None:
         self._expires_at.pop(id(session), None)
         await session.close()

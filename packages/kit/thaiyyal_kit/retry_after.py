@@ -12,18 +12,16 @@ import time
 from collections.abc import Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
-from typing import Final, TypeVar
+from typing import Final
 
 from thaiyyal import StepFailed
-
-_E = TypeVar("_E", bound=StepFailed)
 
 _NUMBER: Final = re.compile(r"\s*([0-9]{1,13}(?:\.[0-9]+)?)\s*(?:,|$)")
 _MILLISECOND_HEADERS: Final = ("retry-after-ms", "x-ms-retry-after-ms", "x-amz-retry-after")
 _UNIX_TIME_MIN: Final = 10**9
 
 
-def with_retry_after(error: _E, seconds: float) -> _E:
+def with_retry_after[E: StepFailed](error: E, seconds: float) -> E:
     """Set the minimum delay before the next attempt, and return the error."""
     error.retry_after_s = seconds
     return error
@@ -62,6 +60,6 @@ def _number(text: str) -> float:
 def _unix_time(text: str) -> float:
     try:
         date = parsedate_to_datetime(text[:40])
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
     return date.replace(tzinfo=date.tzinfo or UTC).timestamp()

@@ -8,14 +8,11 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal_kit import tls
 from thaiyyal_kit.effects import no_effect
 from thaiyyal_kit.retry_after import retry_after_of, with_retry_after
-
-_T = TypeVar("_T")
 
 
 class Unanswered(StepFailed):
@@ -59,7 +56,7 @@ async def dial(connection: Connection, host: str, port: int, timeout_s: float) -
         raise unreached(host, port, error, field=field) from error
 
 
-async def first_of(addresses: list[str], connect: Callable[[str], Awaitable[_T]], timeout_s: float) -> _T:
+async def first_of[T](addresses: list[str], connect: Callable[[str], Awaitable[T]], timeout_s: float) -> T:
     """Try each address in turn with an equal share of the timeout. Raises the last OSError if all fail."""
     failure = OSError("it has no address")
     for address in addresses:

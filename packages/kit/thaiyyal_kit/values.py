@@ -29,7 +29,7 @@ def zone_named(name: str) -> tzinfo:
     """Return the time zone for a connection's `time_zone` field. Raises ConnectionFailed."""
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         text = f"there is no time zone {name!r}: give one such as UTC or Europe/Berlin"
         raise ConnectionFailed(text, field="time_zone", retryable=False) from None
 

@@ -111,7 +111,7 @@ async def chat(
         text, refusal, tokens = message.get("content") or "", message.get("refusal"), _tokens(answer)
         if isinstance(parts := text, list):
             text, refusal = _joined(parts, "text"), refusal or _joined(parts, "refusal")
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         raise _unusable(f"the answer has no message ({excerpt(json.dumps(answer))})") from None
     end = str(end or "stop").lower()
     if refusal or end.startswith(_DECLINED):  # Gemini appends the cause, as in `content_filter: RECITATION`.
@@ -194,7 +194,7 @@ async def extract(
         ) from None
     except Unresolvable as error:
         raise invalid(f"schema refers to {error.ref}, which is not within it: put it under $defs") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _unusable(f"the answer is not JSON ({excerpt(reply['text'])})") from None
     return {"value": value, "model": reply["model"], "tokens": reply["tokens"]}
 
@@ -221,7 +221,7 @@ async def embed(*, texts: list[str], model: str | None = None, connection: Llm, 
         by_index = {row.get("index", at): row["embedding"] for at, row in enumerate(answer["data"])}
         vectors = [by_index[at] for at in range(len(texts))]
         return {"vectors": vectors, "model": answer.get("model", ""), "tokens": _tokens(answer)}
-    except (LookupError, TypeError, AttributeError):
+    except LookupError, TypeError, AttributeError:
         raise _unusable("the answer does not have a vector for each text") from None
 
 

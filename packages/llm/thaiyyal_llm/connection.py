@@ -98,7 +98,7 @@ class Llm(Connection):
             raise error.__cause__ or error from None
         try:
             response = json.loads(answer.content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise self.not_understood() from None
         if not isinstance(response, dict):
             return response

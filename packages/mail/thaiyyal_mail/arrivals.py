@@ -159,7 +159,7 @@ class _Reader:
 def _position(text: str) -> Position:
     try:
         return Position(**json.loads(text))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise invalid(
             f"{text!r} is not a position of this trigger: use one that it has shown, or start at a time"
         ) from None

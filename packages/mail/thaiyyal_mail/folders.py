@@ -6,7 +6,7 @@ import imaplib
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypedDict, TypeVar
+from typing import TypedDict
 
 from thaiyyal import StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
@@ -15,8 +15,6 @@ from thaiyyal_kit.files import file_bytes_max
 from thaiyyal_kit.keys import repeating
 from thaiyyal_kit.sockets import excerpt, writing
 from thaiyyal_mail.imap import Imap, Mail, Place, Session, checked_folder
-
-_T = TypeVar("_T")
 
 
 class Marked(TypedDict):
@@ -114,7 +112,7 @@ async def move(*, mail: str, to: str, connection: Imap) -> Moved:
     return {"folder": to}
 
 
-async def _on(connection: Imap, mail: str, work: Callable[[Session, Place], _T], *, readonly: bool) -> _T:
+async def _on[T](connection: Imap, mail: str, work: Callable[[Session, Place], T], *, readonly: bool) -> T:
     named = re.fullmatch(r"(.+):([0-9]{1,20}):([1-9][0-9]{0,9})", mail)
     if named is None:
         raise invalid(

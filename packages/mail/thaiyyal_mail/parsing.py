@@ -194,7 +194,7 @@ def _decoded(raw: bytes, charset: str, problems: list[str]) -> str:
         with suppress(UnicodeError):
             return _clean(raw.decode(name))
         text = raw.decode(name, "replace")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         text = raw.decode(errors="replace")
     problems.append("a text part does not match its declared charset, and may have wrong characters")
     return _clean(text)
@@ -263,7 +263,7 @@ def _date(text: str) -> datetime | None:
     try:
         moment = parsedate_to_datetime(text)
         moment = moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
-    except (ValueError, OverflowError, IndexError):
+    except ValueError, OverflowError, IndexError:
         return None
     return moment if 1900 < moment.year < 2200 else None
 

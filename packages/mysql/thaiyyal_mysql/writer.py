@@ -80,7 +80,7 @@ class MysqlWriter(Writer):
             )
             try:
                 await session.run([before, self._pool.call("rollback"), after, committed])
-            except (Refused, Lost):
+            except Refused, Lost:
                 session.is_spent = True
             else:
                 codes = {row["Code"] for row in before.answer.rows + after.answer.rows}

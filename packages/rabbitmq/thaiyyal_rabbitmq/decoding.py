@@ -43,7 +43,7 @@ def _short_text(raw: bytes) -> tuple[int, str]:
 def _time(raw: bytes) -> tuple[int, datetime | None]:
     try:
         return decode.timestamp(raw)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return 8, None
 
 
@@ -51,6 +51,6 @@ def _table(raw: bytes) -> tuple[int, Any]:
     try:
         size, table = decode.field_table(raw)
         check_depth(table)
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return 4 + int.from_bytes(raw[:4]), {UNREADABLE: True}
     return size, table

@@ -42,7 +42,7 @@ async def consume_nothing(connection: RabbitMQ, queue: str, name: str) -> NoRetu
             group.create_task(_send_heartbeats(writer), name="heartbeats")
             await _read_until(reader, _CLOSE)
             raise EOFError
-    except* (OSError, EOFError):
+    except* OSError, EOFError:
         raise ConnectionFailed(f"{connection.host} has ended the idle subscription to {queue}") from None
     finally:
         writer.close()

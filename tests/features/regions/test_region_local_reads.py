@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -26,8 +26,6 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import FakeWorkers
 from tests.waiting import until
 
-T = TypeVar("T")
-
 ONE_STEP = json.dumps(
     {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}], "edges": []}
 ).encode()
@@ -45,7 +43,7 @@ async def start(at: RegionNode) -> str:
     return view.id
 
 
-async def read(reading: Awaitable[T]) -> tuple[T, bool]:
+async def read[T](reading: Awaitable[T]) -> tuple[T, bool]:
     """Return the result of a read, and whether a replica served it."""
     before = current_regional_request.set(visit := RegionalRequest(is_near=True))
     try:

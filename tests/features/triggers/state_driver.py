@@ -380,7 +380,7 @@ class ScheduleDriver:
         answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
         try:
             return run(answer(self, False) if isinstance(question, q.Mutation) else answer(self))
-        except (Conflict, NotFound, Overloaded, RequestInvalid):
+        except Conflict, NotFound, Overloaded, RequestInvalid:
             return None
 
     @property

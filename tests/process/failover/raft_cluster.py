@@ -84,7 +84,7 @@ class Voter:
                     future.set_result(result)
                 else:
                     future.set_exception(Refused(code, definite, result))
-        except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+        except asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError:
             for future in self._waiting.values():
                 if not future.done():
                     future.set_exception(Refused("connection_lost", False, None))

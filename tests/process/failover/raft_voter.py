@@ -109,7 +109,7 @@ async def serve(options: dict[str, Any]) -> None:
                 task = loop.create_task(answer(request, writer))
                 tasks.add(task)
                 task.add_done_callback(tasks.discard)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             return
         finally:
             for task in tasks:

@@ -54,7 +54,7 @@ def test_every_call_starts_one_execution_and_none_waits_for_another(tmp_path: Pa
                 try:
                     with urlopen(request, timeout=70) as response:
                         receipt = json.load(response)
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     next(repeats)
                     continue
                 if response.status == 201:  # 202 means that the step's response did not come in time.

@@ -53,7 +53,7 @@ def accepts_certificate(identity: NodeIdentity, node: NodeProcess) -> bool:
         ):
             connection.sendall(b"GET /cluster/ca HTTP/1.0\r\n\r\n")
             return connection.recv(1) != b""  # In TLS 1.3, the rejection follows the handshake.
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

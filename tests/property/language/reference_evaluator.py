@@ -279,7 +279,7 @@ def number_prefix(text: str) -> float:
         number = parse_float(mantissa)
         try:
             return 0.0 if number is None or "_" in power else math.ldexp(number, int(power))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return 0.0
     return parse_float(token) or 0.0
 

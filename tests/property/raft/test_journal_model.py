@@ -336,6 +336,6 @@ def test_the_model_sees_a_journal_that_does_not_sync(spoil: Callable[[SimulatedD
         _crash(disk, "bytes", seed)
         try:
             model.recognise(FileJournal.open("/j", files=disk, settings=SETTINGS))
-        except (AssertionError, JournalDamaged):
+        except AssertionError, JournalDamaged:
             caught += 1
     assert caught > 10

@@ -280,7 +280,7 @@ class World:
                 request.cancel()
         try:
             answer = await request
-        except (asyncio.CancelledError, ThaiyyalError, sqlite3.ProgrammingError):
+        except asyncio.CancelledError, ThaiyyalError, sqlite3.ProgrammingError:
             await asyncio.sleep(0.02)
             return None
         return answer if self.epoch == epoch else None

@@ -222,7 +222,7 @@ class Member:
                 snapshots=snapshots,
                 workers=lambda name, loop: VirtualWorker(name, loop, self),
             )
-        except (SimulatedCrash, asyncio.CancelledError):
+        except SimulatedCrash, asyncio.CancelledError:
             return
         except KeyError:
             assert life != self.life, "a descriptor that was never opened"
@@ -324,7 +324,7 @@ class DriverWorld:
                             if raft is member.raft:
                                 missing = floor.difference(ledger.names)
                                 assert not missing, f"a read on {member.name} missed {sorted(missing)[:3]}"
-                except (RaftError, TimeoutError):
+                except RaftError, TimeoutError:
                     pass
                 except asyncio.CancelledError:
                     if asyncio.current_task().cancelling():  # type: ignore[union-attr]
@@ -347,7 +347,7 @@ class DriverWorld:
             try:
                 async with asyncio.timeout(rng.choice((0.003, 0.01, 1.5, 1.5))):
                     await raft.scrub(lambda: asyncio.sleep(0), wait_s=0.5)
-            except (RaftError, TimeoutError, SimulatedCrash):
+            except RaftError, TimeoutError, SimulatedCrash:
                 continue
             if raft is not member.raft:
                 continue

@@ -22,6 +22,6 @@ def test_some_seed_detects_the_mutant(mutant: Mutant) -> None:
     for seed in range(mutant.seeds):
         try:
             run(plan_for(seed, **mutant.where), mutant.node_type)
-        except (AssertionError, LogWentBack):  # A core may itself detect that acknowledged entries were lost.
+        except AssertionError, LogWentBack:  # A core may itself detect that acknowledged entries were lost.
             return
     pytest.fail(f"{mutant.seeds} seeds acquit a core that is wrong: {mutant.name}")

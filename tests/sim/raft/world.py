@@ -240,7 +240,7 @@ class Node:
             return False
         try:
             first, _ = core.propose([encode_commands([command]) for command in commands])
-        except (NotLeader, Overloaded):
+        except NotLeader, Overloaded:
             return False
         for index, command in enumerate(commands, first):
             self.waiting.append((index, core.term, _Write(command, self.world.checker.completed_max)))

@@ -6,7 +6,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -22,7 +22,6 @@ from thaiyyal.contract.conversion.schemas import SchemaWriter
 from thaiyyal.contract.conversion.shapes import shape_of
 from thaiyyal.contract.rounded_numbers import rounded_numbers
 
-T = TypeVar("T")
 Color = Enum("Color", {"RED": "red", "TWO": 2})
 Rights = Flag("Rights", "READ WRITE")
 
@@ -36,11 +35,11 @@ class Line:
 @dataclass
 class Tree:
     count: int
-    below: "list[Tree]" = field(default_factory=list)
+    below: list[Tree] = field(default_factory=list)
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     count: T
 
 

@@ -15,13 +15,11 @@ from typing import (
     Annotated,
     Any,
     ClassVar,
-    Generic,
     Literal,
     NamedTuple,
     NotRequired,
     Self,
     TypedDict,
-    TypeVar,
 )
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
@@ -39,7 +37,6 @@ from thaiyyal.contract.serialization import pack, unpack
 if TYPE_CHECKING:
     from fractions import Fraction
 
-T = TypeVar("T")
 BERLIN = datetime(2027, 3, 26, 9, tzinfo=ZoneInfo("Europe/Berlin"))
 NAIVE = BERLIN.replace(tzinfo=None)
 
@@ -57,7 +54,7 @@ class UrgentLine(Line):
 
 
 @dataclass
-class Page(Generic[T]):
+class Page[T]:
     items: list[T]
 
 
@@ -118,7 +115,7 @@ class Folder:
     parent: Self | None = None
 
 
-class Listing(BaseModel, Generic[T]):
+class Listing[T](BaseModel):
     items: list[T]
 
 

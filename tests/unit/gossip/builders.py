@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from gossip.core import Membership
 from gossip.effects import Effect, MemberEvent, SendDatagram, SendStreamRequest, TableSync
@@ -12,7 +12,6 @@ from gossip.messages import Address, Alive, Member, NodeId, Ping, State
 from gossip.settings import GossipSettings
 from gossip.table import EMPTY, MemberSnapshot
 
-T = TypeVar("T")
 DEFAULTS = GossipSettings()
 
 
@@ -89,7 +88,7 @@ def run_until(core: Membership, until: float) -> list[tuple[float, Effect]]:
     return out
 
 
-def sent(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
+def sent[T](effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     """Return the datagram messages of one type, with their destinations."""
     return [
         (e.address, m)
@@ -100,7 +99,7 @@ def sent(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     ]
 
 
-def stream_requests(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
+def stream_requests[T](effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     return [
         (e.address, e.request)
         for e in effects

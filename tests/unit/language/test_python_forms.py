@@ -211,7 +211,7 @@ def test_third_party_functions_all_get_a_form() -> None:
         for name, function in inspect.getmembers(module, callable):
             try:
                 declared = describe(function, name="own")
-            except (StepTypeError, ValueError, TypeError):  # cannot be a step at all
+            except StepTypeError, ValueError, TypeError:  # cannot be a step at all
                 continue
             kind = describe_module_step(declared)
             assert set(kind["schema"]["properties"]) == {declared.input_field, *declared.fields_named} - {""}

@@ -160,7 +160,7 @@ class AnalyticsFiles:
     ) -> Mapping[str, str]:
         headers: list[Mapping[str, str]] = []
         chunks = self._connection.parts(path, query=_without_none(given), on_headers=headers.append)
-        async with aclosing(cast(AsyncGenerator[bytes, None], chunks)):
+        async with aclosing(cast(AsyncGenerator[bytes], chunks)):
             async for chunk in chunks:
                 write(chunk)
         return headers[0]

@@ -68,7 +68,7 @@ def clamp_wait_s(value: Any) -> float:
     """Return the time that a node would wait for this `waitS` value, or 0 if it is invalid."""
     try:
         return min(max(0.0, float(value)), _wait_s_max)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return 0.0
 
 

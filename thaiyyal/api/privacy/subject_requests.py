@@ -161,6 +161,6 @@ def _read_summary(file: IO[bytes]) -> JsonObject:
     try:
         with zipfile.ZipFile(file) as archive:
             summary: JsonObject = json.loads(archive.read("summary.json"))
-    except (zipfile.BadZipFile, KeyError):
+    except zipfile.BadZipFile, KeyError:
         raise Unreachable("the export was interrupted; request it again") from None
     return summary

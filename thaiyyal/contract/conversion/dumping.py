@@ -218,9 +218,17 @@ class _Dumper:
             return self._dump(python, _ANY, "")
         except ConversionError:
             if type(python) is dict and type(plain) is dict and len(python) == len(plain):
-                return dict(zip(plain, map(self._exact_parts, python.values(), plain.values()), strict=True))
+                return dict(
+                    zip(
+                        plain,
+                        map(self._exact_parts, python.values(), plain.values(), strict=False),
+                        strict=True,
+                    )
+                )
             return (
-                list(map(self._exact_parts, python, plain)) if type(python) is type(plain) is list else plain
+                list(map(self._exact_parts, python, plain, strict=False))
+                if type(python) is type(plain) is list
+                else plain
             )
 
     def _model(self, value: Any, path: str) -> Any:
@@ -274,7 +282,7 @@ def _serialized(value: Any) -> dict[str, Any]:
     """Return the fields of a model as Pydantic serializes them, or nothing if it cannot."""
     try:
         found = value.model_dump(mode="json", by_alias=False, round_trip=True, warnings=False)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return {}
     return {"root": found} if value.__pydantic_root_model__ else found if type(found) is dict else {}
 

@@ -163,7 +163,7 @@ async def check_rerun(coordinator: Coordinator, execution_id: str) -> None:
     instead = "To continue a failed execution instead, use `thaiyyal-node executions retry`"
     try:
         x, plan = await coordinator.executions.live_or_ended(execution_id)
-    except (NotFound, Forbidden):
+    except NotFound, Forbidden:
         text = f"a new execution would repeat any writes of execution {execution_id}, which cannot be listed"
         raise ConsentRequired(text, field="repeat_writes") from None
     sent = SentWrites(coordinator, x, Program(plan))

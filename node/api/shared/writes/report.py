@@ -106,7 +106,7 @@ async def report_writes(
         parent_id, link, is_continued, root_step = children.popleft()
         try:
             child, plan = await coordinator.executions.live_or_ended(link.execution_id)
-        except (NotFound, Forbidden):  # It has expired, or the caller may not read it.
+        except NotFound, Forbidden:  # It has expired, or the caller may not read it.
             if link.may_be_in_doubt and link.execution_id not in coordinator.state.executions:
                 writes.append(_unread_child(parent_id, link))
                 resent += writes[-1:] if is_continued else ()

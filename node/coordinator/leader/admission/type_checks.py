@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import StartRequest
@@ -30,7 +30,6 @@ from node.language.values import StringPtr, Value
 from node.values.encrypted_format import is_opaque
 from node.values.references import VALUE_INLINE_MAX
 
-T = TypeVar("T")
 UNREAD: Final = codec.encode(StringPtr(None))
 """Stands for a payload that was not loaded. It has no JSON type, so it matches every schema."""
 thread_steps_max: Final = 5_000_000
@@ -177,7 +176,7 @@ class TypeChecks:
         return None if self.access is None else await self.access.refusal(tenant, compiled, subject, value)
 
 
-async def _run(value: bytes, work: Callable[[int], T]) -> T:
+async def _run[T](value: bytes, work: Callable[[int], T]) -> T:
     """Call `work` with its limit of steps, in a thread if the value is large."""
     if len(value) <= VALUE_INLINE_MAX:
         return work(steps_max)

@@ -146,7 +146,7 @@ class SignalHandler:
                     return await self._send_to_ended(id, key, digest)
                 migrations = times_migrated(x)
                 validated = await self._validate(x, name, payload, at)
-            except (NotFound, Conflict, RequestInvalid):
+            except NotFound, Conflict, RequestInvalid:
                 if is_current:
                     raise
                 await self._commands.read_barrier()  # This replica may lack an acknowledged write.

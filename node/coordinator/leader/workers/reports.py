@@ -164,7 +164,7 @@ class ReportHandler:
             return None
         try:
             result = _decode_result(encoded)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             return None
         if result.error is not None or result.wait is not None or result.problems:
             return None

@@ -164,7 +164,7 @@ def _parse_decision(payload: bytes) -> _ParsedDecision | None:
         fields = dict(fields_of(payload) or ())
         by, choice = codec.decode(fields[_BY]), codec.decode(fields[_CHOICE]) if _CHOICE in fields else ""
         approved = True if choice else codec.decode(fields[_APPROVED])
-    except (ReferenceInvalid, codec.CodecError, KeyError):
+    except ReferenceInvalid, codec.CodecError, KeyError:
         return None
     is_valid = type(by) is str and type(approved) is bool and type(choice) is str
     return _ParsedDecision(by, approved, fields, choice) if is_valid else None

@@ -12,7 +12,7 @@ not recorded at all, because the journal describes it fully (`JournaledReports`)
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -24,7 +24,6 @@ IN_RECORD: Final = b""
 """The placeholder for a value that is in the execution's record."""
 WaitRefusal = tuple[str, str, bool]
 """The reason that a step's request is refused, as (code, message, retryable)."""
-C = TypeVar("C")
 
 
 class LookupKind(IntEnum):
@@ -105,7 +104,7 @@ class WritesGranted(RecordedEvent, tag=12):
     steps: list[tuple[int, tuple[int, ...]]]
 
 
-class CommandApplied(RecordedEvent, Generic[C], tag=3):
+class CommandApplied[C](RecordedEvent, tag=3):
     """A command from the log, reduced to the part that concerns this execution."""
 
     command: C

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
@@ -19,7 +19,6 @@ from node.coordinator.state.executions.saga import Compensation
 
 Path = tuple[int, ...]
 AnyEntry = InDoubtWrite | RetainedKey | ChildLink | LostLoop | Compensation
-E = TypeVar("E", bound=AnyEntry)
 
 REPLACED: Final = "\n"
 """Starts the dictionary key of an entry whose step got an edited input. Such an entry is shown, but never reused."""
@@ -132,5 +131,5 @@ def input_replaced(x: Execution, program: Program, segment: int, path: Path) -> 
         state.children[REPLACED + link.execution_id] = link
 
 
-def _without(entries: Mapping[str, E], is_dropped: Callable[[E], bool]) -> dict[str, E]:
+def _without[E: AnyEntry](entries: Mapping[str, E], is_dropped: Callable[[E], bool]) -> dict[str, E]:
     return {key: entry for key, entry in entries.items() if not is_dropped(entry)}

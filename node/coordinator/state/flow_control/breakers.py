@@ -339,7 +339,7 @@ def _label_destination(payload: bytes) -> str:
     """
     try:
         labels = effective_labels(json.loads(payload))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return ""
     return labels_text(code_labels(labels))[:DESTINATION_CHARS_MAX]
 
@@ -349,7 +349,7 @@ def data_of_steps(payload: bytes) -> dict[str, Any]:
     try:
         nodes = json.loads(payload)["nodes"]
         return {node["id"]: node.get("data") for node in nodes}
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return {}
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec import Struct
 
@@ -50,8 +50,6 @@ TURN: Final = -2
 _WHOLE: Final[SlotLocation] = (WHOLE, ())
 _TURN: Final[SlotLocation] = (TURN, ())
 _Claim = tuple[SlotKey, Holder | None, Waiter | None]
-K = TypeVar("K")
-T = TypeVar("T", bound=tuple[Any, ...])
 
 
 class Ancestor(Struct, array_like=True, frozen=True):
@@ -378,7 +376,9 @@ class SlotIndex:
         return (self.holders, self.waiters, forests, waited_for)
 
 
-def _update_sorted_list(lines: dict[K, list[T]], key: K, entry: T, change: int) -> None:
+def _update_sorted_list[K, T: tuple[Any, ...]](
+    lines: dict[K, list[T]], key: K, entry: T, change: int
+) -> None:
     """Add (1) or remove (-1) an entry of a sorted list. Empty lists are dropped."""
     if change > 0:
         insort(lines.setdefault(key, []), entry)
@@ -389,7 +389,7 @@ def _update_sorted_list(lines: dict[K, list[T]], key: K, entry: T, change: int) 
         del lines[key]
 
 
-def _count(counts: dict[K, int], key: K, change: int) -> None:
+def _count[K](counts: dict[K, int], key: K, change: int) -> None:
     counts[key] = counts.get(key, 0) + change
     if not counts[key]:
         del counts[key]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from node.coordinator.state.effects import FeatureRecord
@@ -46,5 +44,5 @@ class HistoryPage(Struct, array_like=True, frozen=True):
     rewritten: dict[int, float] = {}  # execution number -> when its record was rewritten
 
 
-ImportedPage: TypeAlias = HistoryPage | RecordingsPage
+type ImportedPage = HistoryPage | RecordingsPage
 """History of a tenant that arrives from another partition, with this partition's execution numbers."""

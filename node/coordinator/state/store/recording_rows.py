@@ -100,7 +100,7 @@ def append_part(
         return part, False
     try:
         events = _split(part.moves)[known:]
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return None, False
     first = head.kept
     for event in events:

@@ -72,7 +72,7 @@ class WorkloadPrivateKeys:
         try:
             first, second = split_keys(pem)
             token_key = serialization.load_pem_private_key(first, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             raise ValueError("expected two private keys in PEM format") from None
         if not isinstance(token_key, rsa.RSAPrivateKey):
             raise ValueError("the first key is not an RSA key")

@@ -114,7 +114,7 @@ class _TransferLimiter:
             self._counts -= Counter([tenant])
 
 
-async def _stream(
+async def _stream[A](
     call: Call,
     analytics_query: AnalyticsQuery[A],
     rows: TenantScope,
@@ -124,7 +124,7 @@ async def _stream(
 ) -> AnyReply:
     """Stream the file that a query produces. An error before the file is complete becomes an HTTP status."""
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         with call.server.singleton(_TransferLimiter).acquire(call.caller.tenant):
             response, chunks = await tables_of(call).run_query_with_file(analytics_query, rows, at=at)
             async with contextlib.aclosing(chunks):

@@ -270,7 +270,7 @@ def _parse_nonstandard_time(line: int, text: str) -> datetime:
     normalized, midnights = _MIDNIGHT.subn("00", _SLASHES.sub(r"\1-\2-", _ZONE_NAME.sub("", text)).upper())
     try:
         return datetime.fromisoformat(normalized) + timedelta(days=midnights)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise invalid_log_error(
             line, f"{text[:50]!r} is not a valid XES timestamp; use the form 2026-11-01T08:00:00+01:00"
         ) from None

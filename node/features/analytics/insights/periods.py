@@ -39,7 +39,7 @@ def _parse_range(name: str, text: str) -> tuple[float, float]:
         else:
             first = date(int(year), int(month), int(day or 1))
             after = first + timedelta(days=1) if day else (first + timedelta(days=31)).replace(day=1)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise invalid_query(name, f"has {text!r}, which is not a valid date") from None
     return _midnight(first), _midnight(after)
 

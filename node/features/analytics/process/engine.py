@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from node.features.analytics import limits
 from node.features.analytics.schema import TableSchema
@@ -18,7 +18,7 @@ from node.features.analytics.store.parts import TablePart
 if TYPE_CHECKING:
     import duckdb
 
-Connection: TypeAlias = "duckdb.DuckDBPyConnection"
+type Connection = "duckdb.DuckDBPyConnection"
 
 
 def duckdb_error() -> type[Exception]:

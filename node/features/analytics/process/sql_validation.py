@@ -46,7 +46,7 @@ def validate_select(connection: Connection, sql: str) -> str:
     [(text,)] = connection.execute("SELECT json_serialize_sql(?::VARCHAR)", [sql]).fetchall()
     try:
         tree = msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise _refusal("the query is nested too deeply") from None
     if tree["error"]:
         raise _refusal(f"a query must be a single SELECT: {tree['error_message']}")

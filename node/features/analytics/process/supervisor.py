@@ -130,7 +130,7 @@ class AnalyticsProcess(SupervisedHelper):
         """Return the resident memory of the process, excluding shared file mappings."""
         try:
             _, resident, shared, *_ = Path(f"/proc/{self.pid}/statm").read_bytes().split()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
         return (int(resident) - int(shared)) * _PAGE_BYTES
 

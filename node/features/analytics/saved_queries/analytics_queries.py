@@ -37,7 +37,7 @@ def _validation_error(tables: AnalyticsViews, sql: str) -> str:
         tables.connection.sql(statement, params=dict.fromkeys(names) or None).columns  # noqa: B018 - it binds
     except RequestInvalid as error:
         return error.message
-    except (duckdb.OutOfMemoryException, duckdb.FatalException):
+    except duckdb.OutOfMemoryException, duckdb.FatalException:
         raise
     except duckdb.Error as error:
         return str(error).strip()[:_ERROR_CHARS_MAX]

@@ -7,7 +7,7 @@ permissions.
 from __future__ import annotations
 
 import re
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -48,7 +48,6 @@ __all__ = [
     "put_saved_query",
 ]
 
-Named = TypeVar("Named", "NamedQuery", "NamedDashboard")
 
 panels_max: Final = 24
 """The most panels in a dashboard. It must stay below `queries_waiting_max`, because all panels load at once."""
@@ -232,7 +231,7 @@ def _check_level(call: Call) -> None:
     call.check_level(ANALYTICS_LEVEL, "saved queries and dashboards")
 
 
-def _page(found: list[Named], limit: int) -> Page[Named]:
+def _page[Named: ("NamedQuery", "NamedDashboard")](found: list[Named], limit: int) -> Page[Named]:
     return Page(found[:limit], found[limit - 1].name if len(found) > limit else None)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from node.caller import current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
@@ -33,7 +33,6 @@ __all__ = [
     "PutSavedQueryMutation",
 ]
 
-R = TypeVar("R")
 
 _METHOD: Final = "engine.analytics"
 
@@ -155,7 +154,7 @@ class DeleteDashboardMutation(Mutation[None], frozen=True, tag=365):
         await _delete(leader, state.DeleteDashboard(self.tenant, self.name), in_doubt)
 
 
-def _page(
+def _page[R](
     rows: TenantNamedRows[TenantNameKey, R], tenant: str, after: str, limit: int
 ) -> list[tuple[str, R]]:
     return [(name, rows[tenant, name]) for name in rows.names(tenant) if name > after][:limit]

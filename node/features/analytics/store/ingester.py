@@ -225,7 +225,7 @@ def _recover_parts(store: PartStore) -> None:
             part = _rebuild_part(store, path.name.partition(".")[0])
             if part is not None:
                 adopt_part(store, jobs.AdoptPart(part, str(_RECOVERY_FOLDER)))
-        except (duckdb_error(), StoreDamaged):
+        except duckdb_error(), StoreDamaged:
             with store.catalog.transaction():
                 store.catalog.add_gap(DataGap(0.0, path.stat().st_mtime, "not_taken"))
     shutil.rmtree(_RECOVERY_FOLDER, ignore_errors=True)

@@ -146,7 +146,7 @@ class _Batch:
                 return
             plan = self._plan(x.plan)
             self._add_facts(add_rows(rows, x, plan.layout), x, plan, rewritten_at)
-        except (sqlite3.Error, MemoryError):
+        except sqlite3.Error, MemoryError:
             raise
         except Exception as error:  # One bad record would otherwise block ingestion on every voter.
             self._skip_unreadable(number, ended_at, error)

@@ -5,16 +5,12 @@ Every job can safely be repeated, and tolerates a crash of the ingester at any p
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 import msgspec
 from msgspec import Struct
 
 from node.coordinator.interface.sqlite import IngestionProgress
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.parts import TablePart
-
-A = TypeVar("A")
 
 
 class DepartedTenant(Struct, frozen=True):
@@ -54,7 +50,7 @@ class IngesterLogMessage(Struct, frozen=True):
     is_warning: bool = False
 
 
-class IngesterResult(Struct, Generic[A], frozen=True):
+class IngesterResult[A](Struct, frozen=True):
     """A job's result, and the state of the files afterwards."""
 
     value: A
@@ -66,7 +62,7 @@ class IngesterResult(Struct, Generic[A], frozen=True):
     has_duckdb: bool = False  # The process has loaded DuckDB, whose memory is only freed when it exits.
 
 
-class IngesterJob(Struct, Generic[A], frozen=True, tag=True, tag_field="chore"):
+class IngesterJob[A](Struct, frozen=True, tag=True, tag_field="chore"):
     """The base class of ingester jobs. `A` is the result type."""
 
 

@@ -317,7 +317,7 @@ class ChangeRequestService(BackgroundService):
         try:
             async with asyncio.timeout(POLL_S):
                 await self._call_leader(ReportLogin(claims))
-        except (ThaiyyalError, TimeoutError):
+        except ThaiyyalError, TimeoutError:
             # retry sooner, on the user's next call
             self._reported_logins[login.subject] = (
                 login,
@@ -363,7 +363,7 @@ def _idempotency_key_in(call: Call, body: bytes) -> str:
         return ""
     try:
         found = msgspec.json.decode(body, type=_Keyed)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return ""
     return (found.idempotency_key or found.key or "")[:idempotency_key_chars_max]
 

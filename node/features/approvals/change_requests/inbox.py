@@ -59,5 +59,5 @@ async def read_inbox(call: Call, *, all: bool, limit: int, cursor: str | None) -
 def _parse_cursor(text: str) -> _Cursor:
     try:
         return msgspec.json.decode(urlsafe_b64decode(text + "=="), type=_Cursor)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise invalid_query("cursor", "must be the `cursor` of the previous page") from None

@@ -46,7 +46,7 @@ def parse_label_move(stored_call: CapturedCall) -> tuple[str, int | str] | None:
     try:
         has_body = stored_call.method != "DELETE" and stored_call.body.strip()
         body = msgspec.json.decode(stored_call.body, type=_Body) if has_body else _Body()
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         return None
     label = body.label
     if stored_call.operation in _LABEL_IN_PATH:

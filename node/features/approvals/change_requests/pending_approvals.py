@@ -99,7 +99,7 @@ async def _view_if_pending_for(
     try:
         if can_decide:
             await leader.approvers.check_approver(x, each, attempt, is_placed=False)
-    except (Conflict, RequestInvalid):
+    except Conflict, RequestInvalid:
         can_decide = False
     can_reply = may_reply(leader, caller, x, approval)
     if not can_decide and not can_reply:

@@ -236,6 +236,6 @@ def _json_or_text(body: Any) -> Any:
     try:
         found = json.loads(body)
         as_json(found)  # a lone surrogate can be parsed, but not serialized
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return body if isinstance(body, str) else bytes(body).decode("utf-8", "replace")
     return found

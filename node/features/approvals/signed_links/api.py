@@ -93,7 +93,7 @@ async def show_link(call: Call) -> AnyReply:
         target = await _link_target(call, claims)
         if target.takes == "nothing":
             raise _gone()
-    except (WrongPartition, OutsideRegion):
+    except WrongPartition, OutsideRegion:
         raise
     except ThaiyyalError as error:
         return _error_reply(call, error)
@@ -129,7 +129,7 @@ async def send_by_link(call: Call) -> approval_page.LinkTaken | AnyReply:
                 else approval_page.not_open_yet_reply(call)
             )
         await _send(call, claims)
-    except (WrongPartition, OutsideRegion):
+    except WrongPartition, OutsideRegion:
         raise
     except ThaiyyalError as error:
         return _error_reply(call, error)

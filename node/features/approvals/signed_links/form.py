@@ -128,7 +128,7 @@ def parse_response(
         try:
             if (value := _value_of(control, form_data)) is not None:
                 response[control.spec.name] = value
-        except (ValueError, RecursionError, OverflowError):
+        except ValueError, RecursionError, OverflowError:
             otherwise = "must be a date and time with a time zone"
             errors.setdefault(control.spec.name, _TYPE_ERRORS.get(control.spec.type or "", otherwise))
     others = {name: "" for name in form_data.texts if name not in known}

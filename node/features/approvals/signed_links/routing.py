@@ -64,7 +64,7 @@ async def _is_forged(call: Call, vault: VaultManager) -> bool:
         async with asyncio.timeout(_KEY_TIMEOUT_S):
             await vault.catch_up(CLUSTER)
         return vault.link_key() is not None and not _is_signed(call, vault)
-    except (ThaiyyalError, TimeoutError):
+    except ThaiyyalError, TimeoutError:
         return False
 
 

@@ -62,7 +62,7 @@ async def read_multipart_form(
             text = f"the body did not arrive within {UPLOAD_S_MAX:g} s (limit: UPLOAD_S_MAX)"
             raise ApiError("request_timeout", text) from None
         # aiohttp raises AssertionError for a truncated form
-        except (ValueError, AssertionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
+        except ValueError, AssertionError, RuntimeError, HttpProcessingError, web.RequestPayloadError:
             raise ApiError("malformed_http", "the body is not a valid form, or is truncated") from None
 
 

@@ -338,7 +338,7 @@ async def load_timestamp(coordinator: Coordinator, segment: AuditSegment) -> byt
                 "what": f"{source.where}: {error}",
             }
             log.error("an audit log timestamp was changed or damaged", extra=extra)
-        except (ThaiyyalError, OSError):
+        except ThaiyyalError, OSError:
             trouble = f"{source.where} is unavailable"
     if trouble:
         raise Unavailable(f"the timestamp of segment {segment.number} cannot be read: {trouble}")

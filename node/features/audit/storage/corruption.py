@@ -27,5 +27,5 @@ def decode_audit_row(row: bytes) -> AuditRecord:
     """Decode an audit record. Raises Conflict if it is corrupt."""
     try:
         return record_of(row)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         raise report_corruption("a record of the audit log cannot be read") from None

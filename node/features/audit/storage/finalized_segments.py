@@ -58,7 +58,7 @@ class FinalizedSegments:
         if here and known is not None and (known.source is self.files or not self.files.has(segment)):
             try:
                 return await self._run_and_cache(known, work)
-            except (SegmentDamaged, ThaiyyalError, OSError):
+            except SegmentDamaged, ThaiyyalError, OSError:
                 pass  # It is reopened below, which reports the error.
         troubles: list[str] = []
         is_known = True

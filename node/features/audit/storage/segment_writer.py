@@ -140,6 +140,6 @@ async def _call(process: HelperProcess, request: SegmenterRequest) -> SegmenterR
 async def _reporting_exit(process: HelperProcess) -> AsyncIterator[None]:
     try:
         yield
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         status = await process.wait()
         raise Unavailable(f"the process that compresses the records exited with status {status}") from None

@@ -98,7 +98,7 @@ def parse_rejections(response: bytes) -> tuple[int, str]:
         fields = (
             dict(islice(_fields(partial_success), _FIELDS_MAX)) if isinstance(partial_success, bytes) else {}
         )
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return 0, ""
     count, reason = fields.get(1, 0), fields.get(2, b"")
     if not isinstance(count, int) or not isinstance(reason, bytes) or count >> 63:

@@ -104,7 +104,7 @@ def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
     """
     try:
         context = ssl.create_default_context(cadata=ca or None)
-    except (ssl.SSLError, TypeError, ValueError):
+    except ssl.SSLError, TypeError, ValueError:
         raise ValueError("the CA is not a PEM certificate (-----BEGIN CERTIFICATE-----)") from None
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Allows an intermediate CA.
     if certificate:

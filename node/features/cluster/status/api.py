@@ -243,6 +243,6 @@ def _negotiate_format(accept: str) -> tuple[Callable[[Collector], bytes], str]:
         if name in _METRICS_MEDIA_TYPES and entry.isascii():
             try:
                 return choose_encoder(entry)
-            except (ValueError, TypeError):  # The version parameter is invalid.
+            except ValueError, TypeError:  # The version parameter is invalid.
                 break
     return choose_encoder("")

@@ -6,7 +6,7 @@ Amounts are decimal strings that were validated before they were set. `apply` do
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -74,9 +74,6 @@ def price_list_of(state: State) -> PriceList:
     return PRICES.of(state).get(PRICE_LIST_KEY) or PriceList()
 
 
-P = TypeVar("P", NodePrice, MeterPrice)
-
-
 class PriceLookup:
     """Finds the prices of nodes and meters in one price list."""
 
@@ -102,5 +99,5 @@ class PriceLookup:
         return _latest(self._meters.get(name, ()), day)
 
 
-def _latest(rows: Iterable[P], day: int) -> P | None:
+def _latest[P: (NodePrice, MeterPrice)](rows: Iterable[P], day: int) -> P | None:
     return max((row for row in rows if row.valid_from <= day), key=lambda row: row.valid_from, default=None)

@@ -7,15 +7,13 @@ class CountTurns(RecordingJob[int], frozen=True):
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Generic, Protocol, TypeVar, get_args
+from typing import Any, ClassVar, Protocol, get_args
 
 from msgspec import Struct
 
 from node.features.debugging.recordings.timeline import Timeline
 from node.language.plan import Plan
 from node.language.values import Value
-
-A = TypeVar("A")
 
 
 class RecordingReader(Protocol):
@@ -51,7 +49,7 @@ class RecordingReader(Protocol):
         """Encode a computed value for the response. It is encrypted in transit if the job read any encrypted value."""
 
 
-class RecordingJob(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
+class RecordingJob[A](Struct, frozen=True, tag=True, tag_field="job"):
     """A computation on the recording of one execution.
 
     Values in the result are encoded, and encrypted as they are in storage. Their field types declare this

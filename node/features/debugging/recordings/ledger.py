@@ -10,14 +10,13 @@ from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from node.features.debugging.recordings.responses import RoundStatus
 from node.features.debugging.recordings.timeline import TimelineResult
 from node.language.messages import SegmentResult, Task
 
 Path = tuple[int, ...]
-T = TypeVar("T", bound=tuple[object, ...])
 
 _SEQ: Final = itemgetter(0)
 UNDO: Final = ".undo"
@@ -159,7 +158,7 @@ class ExecutionLedger:
         return None if found is None else found[1]
 
 
-def latest(timed: Sequence[T], seq: int) -> T | None:
+def latest[T: tuple[object, ...]](timed: Sequence[T], seq: int) -> T | None:
     """Return the last entry at or before event `seq`."""
     at = bisect_right(timed, seq, key=_SEQ)
     return timed[at - 1] if at else None

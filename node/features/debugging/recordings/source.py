@@ -74,6 +74,6 @@ def decode_moves(parts: Iterable[RecordingPart], count_max: int) -> list[AnyMove
                 break
             for encoded in _split(part.moves)[len(moves) - part.first : max(count_max - part.first, 0)]:
                 moves.append(_decode(encoded))
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         pass  # damaged: the recording ends here
     return moves

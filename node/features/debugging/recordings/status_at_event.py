@@ -8,7 +8,7 @@ events have been emitted.
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,7 +27,6 @@ from node.features.debugging.recordings.ledger import Path
 from node.features.debugging.recordings.timeline import Timeline
 from node.language.messages import BREAKPOINT
 
-S = TypeVar("S", Execution, LoopBody)
 _Attempts = dict[tuple[int, Path], Attempt]
 """Attempts by segment and path."""
 
@@ -136,7 +135,7 @@ def _blank(body: int, path: Path) -> LoopBody:
     return LoopBody(body, path, bytearray(), 0, {}, {}, {}, None)
 
 
-def _with_attempts(scope: S, attempts: dict[int, Attempt]) -> S:
+def _with_attempts[S: (Execution, LoopBody)](scope: S, attempts: dict[int, Attempt]) -> S:
     """Return the scope with these attempts. A fork's inherited loop result is hidden while its rounds are emitted."""
     loops = {segment for segment, attempt in attempts.items() if attempt.stage == Stage.LOOP}
     brought = scope.brought and {at: each for at, each in scope.brought.items() if at not in loops}

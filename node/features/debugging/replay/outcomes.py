@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Collection, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from node.features.debugging.recordings.ledger import SharedStateWrite
 from node.features.debugging.recordings.shared_state import values_set_by
@@ -24,7 +24,6 @@ from node.language.steps.base import RunState, Services, Suspend
 from node.language.v2.plan import ITEM
 from node.language.values import Value
 
-T = TypeVar("T")
 Outcome = Value | StepFailed | Suspend | None
 """A result, a failure, or a loop's request for rounds."""
 
@@ -37,7 +36,7 @@ class RecordedStepCall(NamedTuple):
     state: RunState
 
 
-def run_synchronously(running: Coroutine[Any, Any, T]) -> T:
+def run_synchronously[T](running: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that never suspends."""
     try:
         running.send(None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
@@ -40,7 +40,6 @@ from node.values.fields import mapper_of, values_in
 
 TAG: Final = "executions"
 
-A = TypeVar("A", bound=Struct)
 
 expression_chars_max: Final = 100_000
 path_depth_max: Final = 100
@@ -182,7 +181,9 @@ async def _recorded_id(call: Call) -> str:
     return id
 
 
-async def _query_and_render(call: Call, leader_query: Query[A], render: Callable[[A], bytes]) -> Reply:
+async def _query_and_render[A: Struct](
+    call: Call, leader_query: Query[A], render: Callable[[A], bytes]
+) -> Reply:
     found = await call.call_leader(leader_query)
     mapper = mapper_of(type(found))
     assert mapper is not None

@@ -7,7 +7,7 @@ import hashlib
 import re
 from collections.abc import Collection
 from contextlib import suppress
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
@@ -64,7 +64,6 @@ from node.values.classified_format import KeyScope
 TAG: Final = "trials"
 TAG_ABOUT: Final = "Test the steps of an unsaved workflow and preview its expressions"
 
-T = TypeVar("T", PreviewResponse, EncodedTestRun)
 
 executions_max: Final = 10
 text_chars_max: Final = 100_000
@@ -326,7 +325,7 @@ async def get_verdict(call: Call, *, wait_s: WaitSeconds = 0.0) -> AnyReply:
     return verdict_reply(await wait_for_verdict(call, await execution_id_of(call), wait_s=wait_s))
 
 
-async def _run_job(
+async def _run_job[T: (PreviewResponse, EncodedTestRun)](
     call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any
 ) -> tuple[T, list[RunOutline]]:
     """Run a job in a subprocess, which requests recorded values as it needs them."""

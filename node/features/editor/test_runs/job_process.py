@@ -128,7 +128,7 @@ def _run_job(
         )
     except codec.CodecError as error:
         return EditorJobRejected("too_large", f"the values of this test run cannot be serialized: {error}")
-    except (ComputeBudgetExceeded, MemoryError, RecursionError):
+    except ComputeBudgetExceeded, MemoryError, RecursionError:
         return EditorJobRejected("too_large", "the workflow and its values are too large to evaluate here")
 
 

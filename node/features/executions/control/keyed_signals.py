@@ -41,7 +41,7 @@ async def signal_by_key(call: Call, address: str, signal: SendSignalByKey) -> Ex
     for _ in range(_RECEIVERS_MAX):
         try:
             return await call.call_leader(signal)
-        except (Conflict, RequestInvalid):
+        except Conflict, RequestInvalid:
             id = await find_by_address(call.node, call.caller, address, signal=signal.name)
             if id in ("", signal.execution_id):
                 raise

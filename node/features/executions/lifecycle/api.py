@@ -392,7 +392,7 @@ async def events(call: Call, *, after: AfterSeq | None = None) -> AnyReply:
     return event_stream(call, _stream(call, execution_id, after))
 
 
-async def _stream(call: Call, execution_id: str, after: int) -> AsyncGenerator[bytes, None]:
+async def _stream(call: Call, execution_id: str, after: int) -> AsyncGenerator[bytes]:
     source = aiter(call.node.engine.events(execution_id, after=after))
     next_event: asyncio.Future[ExecutionEvent] | None = None
     node_stops: asyncio.Future[Any] = asyncio.ensure_future(call.server.stopping.wait())

@@ -9,7 +9,7 @@ iteration, and adds no delay.
 from __future__ import annotations
 
 import asyncio
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
@@ -107,10 +107,7 @@ class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
     wait_s: WaitS = 0.0
 
 
-F = TypeVar("F", StartBody, BatchItem)
-
-
-def split_workflow_version(call: Call, fields: F, place: str = "") -> F:
+def split_workflow_version[F: (StartBody, BatchItem)](call: Call, fields: F, place: str = "") -> F:
     """Move an `@version` or `@label` suffix from `workflow_id` to `version`.
 
     Call this before the authorization check. Raises `ApiError` or `Conflict`.
@@ -168,7 +165,7 @@ def _start_options(call: Call, fields: StartBody | BatchItem, place: str) -> Sta
     call.check_level(LEVEL_0_23, "`business_key`, `on_conflict` and `start_at`")
     try:
         start_at = 0.0 if fields.start_at is None else parse_absolute_time(fields.start_at).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise invalid_value(f"{place}start_at", "must be a timestamp, such as 2026-11-01T08:00Z") from None
     return StartOptions(fields.business_key or "", fields.on_conflict or "", start_at)
 

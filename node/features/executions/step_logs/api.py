@@ -104,7 +104,7 @@ async def _authorized_execution(call: Call) -> ExecutionView:
 
 async def _new_lines(
     call: Call, execution_id: str, step: str | None, ended: asyncio.Future[None]
-) -> AsyncGenerator[Sequence[StepLine], None]:
+) -> AsyncGenerator[Sequence[StepLine]]:
     """Yield the decrypted lines from `StepLogService.follow`, each once, also if the tenant moves."""
     seen: set[tuple[str, int, float]] = set()
     source: StepLogService | None = None
@@ -126,7 +126,7 @@ async def _new_lines(
             return
 
 
-async def _stream(call: Call, execution_id: str, step: str | None) -> AsyncGenerator[bytes, None]:
+async def _stream(call: Call, execution_id: str, step: str | None) -> AsyncGenerator[bytes]:
     with masked_reads():
         ended = asyncio.create_task(_wait_ended(call, execution_id), name="end of a followed execution")
     loop = asyncio.get_running_loop()
@@ -158,7 +158,7 @@ async def _wait_ended(call: Call, execution_id: str) -> None:
         try:
             if (await call.node.engine.get(execution_id, wait_s=_WAIT_S)).status in TERMINAL:
                 return
-        except (NotFound, Forbidden):
+        except NotFound, Forbidden:
             return
         except ThaiyyalError:
             await asyncio.sleep(1.0)

@@ -30,7 +30,7 @@ from node.features.graphql.resolver.fields import (
 from node.features.graphql.resolver.messages import OperationReply, OperationRequest
 from node.features.graphql.resolver.plan import GraphqlPlan
 
-ExecutionGenerator = Generator[tuple[list[OperationRequest], float | None], list[OperationReply], None]
+ExecutionGenerator = Generator[tuple[list[OperationRequest], float | None], list[OperationReply]]
 """A generator that yields batches of requests with their timeout, and receives the replies."""
 
 ResponseSlot = tuple[Any, str | int, bool, "ResponseSlot | None"]

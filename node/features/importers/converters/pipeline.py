@@ -84,7 +84,7 @@ def _detect_and_parse(text: str, name: str, engine: str | None) -> tuple[str, An
         raise
     try:
         parsed = _json_copy(parsed)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise NotImportable("it has a number that is too large, or is nested too deeply") from None
     if engine is None and _is_native_workflow(parsed):
         raise NotImportable(

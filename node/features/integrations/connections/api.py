@@ -298,7 +298,7 @@ def _allowances(path: str, given: Sequence[str]) -> tuple[str, ...]:
 async def _may_see_node_names(call: Call) -> bool:
     try:
         await call.check(Permission.CLUSTER, CLUSTER)
-    except (Forbidden, LoginTooOld):
+    except Forbidden, LoginTooOld:
         return False
     return True
 

@@ -59,7 +59,7 @@ def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) ->
     try:
         host_and_port(fields["base_url"])
         request_url_of({"url": ""}, NamedClient(fields["base_url"]))
-    except (ValueError, StepFailed):
+    except ValueError, StepFailed:
         text = "must be a URL such as https://example.com/v1, without credentials, `..`, `?` or `#`"
         yield Problem("fields.base_url", text)
         return

@@ -90,7 +90,7 @@ async def install_package(call: Call, service: PackageService, body: PackageBody
             _check_size(row)
             await call.call_leader(AddPackageMutation(row, existing.revision if existing else ""))
             await service.node.catalog.refresh()
-    except (RequestInvalid, Forbidden, Conflict, TooLarge):
+    except RequestInvalid, Forbidden, Conflict, TooLarge:
         with contextlib.suppress(ThaiyyalError):
             await service.environments.sync()  # removes the environment of the test load
         raise

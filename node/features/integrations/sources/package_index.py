@@ -178,7 +178,7 @@ class PackageIndex(UvCommand):
         if not path.exists():
             try:
                 path.write_bytes(self._download(wheel))
-            except (OSError, ValueError, http.client.HTTPException):  # uv knows more ways to log in.
+            except OSError, ValueError, http.client.HTTPException:  # uv knows more ways to log in.
                 hashes = {"sha256": wheel.sha256} if wheel.sha256 else {}
                 listed = {"name": wheel.file, "url": wheel.url, "hashes": hashes}
                 return self.fetch_with_uv(

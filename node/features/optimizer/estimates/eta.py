@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.interface.executions import EntryKind, Program, business_key_of
 from node.coordinator.interface.leader import DurationDetail, DurationStats, input_size_of
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 expectations_per_s_max: Final = 20
 expectations_at_once_max: Final = 30
@@ -174,7 +173,7 @@ class EtaEstimator(EtaSource):
         return self._tokens >= 1
 
 
-def _or_none(compute: Callable[[], _T | None]) -> _T | None:
+def _or_none[T](compute: Callable[[], T | None]) -> T | None:
     """Return the result of `compute`, or None if it raises. A failed prediction must not fail the read."""
     try:
         return compute()

@@ -57,7 +57,7 @@ class DependencyGraph:
             return DependencyGraph(
                 self.outline.with_payload(apply_edits(self.outline.payload, edits)), self.takes
             )
-        except (PatchInvalid, LoadError):
+        except PatchInvalid, LoadError:
             return None
 
     # ---- step inputs

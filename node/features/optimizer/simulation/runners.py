@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from node.worker.scheduling.task_stopper import WATCH_INTERVAL_S
 from node.worker.settings import WorkerSettings
@@ -26,9 +26,6 @@ class RunnerWork(Protocol):
     runner: SimulatedRunner | None
 
 
-W = TypeVar("W", bound=RunnerWork)
-
-
 class SimulatedRunner:
     """One runner. `load_s` covers its running and prefetched tasks. It gets no more tasks after `slow_at`."""
 
@@ -41,7 +38,7 @@ class SimulatedRunner:
         self.is_watched = False
 
 
-class SimulatedRunnerPool(Generic[W]):
+class SimulatedRunnerPool[W: RunnerWork]:
     """The runners of one worker. `on_start` is called when a task starts, and `call_at` sets a virtual timer."""
 
     def __init__(

@@ -81,7 +81,7 @@ class MovingPayloads:
             for name in waiting:
                 try:
                     await _spread(move.node, move.target, move.tenant, name)
-                except (NotFound, Unavailable):
+                except NotFound, Unavailable:
                     if name in move.leader.state.payloads.rows:
                         raise
                     gone.append(name)

@@ -124,7 +124,7 @@ class DataFlowAnalyzer:
         leader, payload = self._leader, await self._leader.definitions.fetch_plan(name)
         try:
             return await leader.definition_cache.compiled(payload, name)
-        except (Conflict, RequestInvalid):
+        except Conflict, RequestInvalid:
             control = await leader.stores.read_history(lambda history: history.control(name))
             if control is None or not pins_in(payload):
                 raise

@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from node.api.dependencies import ApiDependencies
 from node.api.responses.problems import invalid_value
@@ -34,12 +34,10 @@ from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER
 from node.values.encryption import DecryptionFailed
 from node.values.references import PayloadReference
 
-T = TypeVar("T")
-
 _IN_LOOP_BYTES: Final = 8 * 1024
 
 
-async def process_value(work: Callable[[bytes], T], value: bytes) -> T:
+async def process_value[T](work: Callable[[bytes], T], value: bytes) -> T:
     """Return `work(value)`, computed in a thread if the value is large."""
     return work(value) if len(value) <= _IN_LOOP_BYTES else await asyncio.to_thread(work, value)
 

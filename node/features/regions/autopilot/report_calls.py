@@ -32,6 +32,6 @@ async def fetch_report(leader: LeaderClient, patience_s: float) -> ResilienceRep
         response = await leader.call(
             METHOD, msgspec.msgpack.encode({}), patience_s=patience_s, repeatable=True
         )
-    except (Unavailable, NotLeader, OutcomeUnknown):
+    except Unavailable, NotLeader, OutcomeUnknown:
         return None
     return msgspec.msgpack.decode(response, type=ResilienceReport)

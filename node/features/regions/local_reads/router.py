@@ -153,7 +153,7 @@ class LocalReadRouter(ReadRouter):
             self._penalize(replica)
         return None
 
-    async def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None, None]:
+    async def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None]:
         is_cut_off = bool(self._topology.cut_off())
         for replica in await self._replicas(is_cut_off):
             request = engine_wire.encode(engine_wire.EventsCall(execution_id, after))

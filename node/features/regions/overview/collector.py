@@ -70,7 +70,7 @@ class RegionCollector:
     async def _nodes(self, admin: ClusterAdmin) -> list[RegionNode]:
         try:
             members = await admin.members()
-        except (Unavailable, NotLeader, OutcomeUnknown):
+        except Unavailable, NotLeader, OutcomeUnknown:
             peers = [
                 RegionNode(each.id, site_of(each.meta.labels), each.state in ("alive", "suspect"), None)
                 for each in self._distances.others()
@@ -86,7 +86,7 @@ class RegionCollector:
             return _decode_observations(
                 await self._leader_client.call(METHOD, b"", patience_s=LEADER_TIMEOUT_S, repeatable=True)
             )
-        except (Unavailable, NotLeader, OutcomeUnknown):
+        except Unavailable, NotLeader, OutcomeUnknown:
             return None
 
     async def _handle_request(self, sender: str, payload: bytes) -> bytes:

@@ -104,7 +104,7 @@ def base_template(origin: TemplateOrigin) -> Template:
     try:
         text = zlib.decompressobj().decompress(base64.b64decode(origin.base), _BASE_BYTES_MAX)
         base = msgspec.convert(json.loads(text), _BaseTemplate)
-    except (ValueError, zlib.error, RecursionError):
+    except ValueError, zlib.error, RecursionError:
         raise OriginInvalid("its `base` is missing or damaged") from None
     about = TemplateMetadata(
         origin.name, version=origin.version, parameters=base.parameters, schedule=base.schedule

@@ -416,7 +416,7 @@ def _interpretations(schema: Tree, text: str, *examples: Any) -> Iterator[Any]:
     try:
         value = json.loads(text)
         json.dumps(value, allow_nan=False)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         value = UNSET
     is_array = "array" in kinds or any(isinstance(each, list) for each in examples)
     if value is not UNSET and (isinstance(value, list) or not is_array):

@@ -59,7 +59,7 @@ def run_template_job(job: TemplateJob) -> TemplateJobResult:
         )
     except WorkflowError as error:
         return TemplateJobRejected(str(error))
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         return TemplateJobRejected(
             "the template and its values are too large or too deeply nested to process"
         )

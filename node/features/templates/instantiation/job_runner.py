@@ -63,7 +63,7 @@ async def _exchange(process: HelperProcess, job: TemplateJob) -> TemplateJobResu
             f"checking the template's schemas and samples took more than {job_s_max:g} s (limit: job_s_max)"
         )
         raise TooLarge(text) from None
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         text = (
             "the process that instantiates templates exited; try again, and check the node's log if the "
             "problem persists"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw
@@ -47,8 +47,6 @@ from node.features.templates.instantiation.responses import (
     TemplateUse,
     WorkflowFields,
 )
-
-T = TypeVar("T", BuiltWorkflow, PreparedSampleRun)
 
 _NAMED_MAX: Final = 10  # items listed in one error
 
@@ -235,7 +233,7 @@ def _conflict_error(what: str, things: Sequence[str], advice: str) -> ApiError:
     return ApiError("conflict", f"{what}: {'; '.join(things[:_NAMED_MAX])}{more}", what_to_do=advice)
 
 
-async def _run_job(
+async def _run_job[T: (BuiltWorkflow, PreparedSampleRun)](
     call: Call, kind: type[T], source: GalleryTemplate, answers: dict[str, Any], **more: Any
 ) -> T:
     job = TemplateJob(

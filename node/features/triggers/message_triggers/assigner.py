@@ -160,7 +160,7 @@ class PartitionAssigner:
             response = _decode_response(
                 await self._calls.call(node, ASSIGN_METHOD, encode(request), timeout_s=_RESPONSE_TIMEOUT_S)
             )
-        except (ThaiyyalError, msgspec.MsgspecError):
+        except ThaiyyalError, msgspec.MsgspecError:
             response = AssignmentResponse(0, [])
         if assignments:
             self._confirmed[node] = version, assignments if response.version == version else None

@@ -119,7 +119,7 @@ class AssignmentTask:
     async def _run_once(self) -> None:
         try:
             await self._work()
-        except (ReadSessionSuperseded, Conflict):
+        except ReadSessionSuperseded, Conflict:
             self._state, self._why = "starting", ""
         except ThaiyyalError as error:
             if error.code != "connection_changed":

@@ -111,7 +111,7 @@ class MessageStartBuilder:
             mapped = self._map_inputs({**self._variables, "event": event})
             rendered = codec.decode(mapped.inputs) if mapped.inputs else {}
             inputs = codec.encode({**rendered, REJECTED_EVENT_INPUT: event})
-        except (RequestInvalid, codec.CodecError):
+        except RequestInvalid, codec.CodecError:
             mapped, inputs = MappedInputs(None), _event_only_inputs(event)
         classes = classes_in(classification)
         of_event = WorkflowClassification(inputs={REJECTED_EVENT_INPUT: classes}) if classes else None

@@ -49,7 +49,7 @@ def read_time(raw: Any, path: str) -> datetime:
     days = 1 if text[11:16] == "24:00" else 0
     try:
         time = datetime.fromisoformat(text[:11] + "00:00" + text[16:] if days else text) + timedelta(days)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise WhenInvalid(path, f'"{text}" is not a valid date or time') from None
     if time.year not in YEARS:
         raise WhenInvalid(path, f'the year of "{text}" must be from {YEARS[0]} to {YEARS[-1]}')

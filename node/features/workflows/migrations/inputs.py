@@ -67,7 +67,7 @@ def _defaults(bind: InputBinder | None, context: bytes | None) -> list[tuple[byt
         return [field for field in _fields(bound) if field[0] not in known]
     except ThaiyyalError as error:
         raise CannotMigrate("inputs", "", error.message) from None
-    except (ReferenceInvalid, CodecError):
+    except ReferenceInvalid, CodecError:
         raise CannotMigrate("inputs", "", "they cannot be read") from None
 
 
@@ -82,6 +82,6 @@ def _policy_keys(x: Execution, versions: VersionPair, context: bytes | None) -> 
             [known[text]] = compute_policy_keys(
                 [text], context and blank_opaque_values(context), x.tenant, x.id
             )
-        except (PolicyKeyInvalid, ReferenceInvalid, CodecError):
+        except PolicyKeyInvalid, ReferenceInvalid, CodecError:
             raise CannotMigrate("policy_key", "", text) from None
     return [known[text] for text in versions.new.program.keys] or None

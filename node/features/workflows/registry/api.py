@@ -384,7 +384,7 @@ def _id_from(name: str) -> str:
 def _payload_id(payload: bytes) -> str:
     try:
         return msgspec_json.decode(payload, type=_PayloadHead).workflow_id
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ""  # `register_workflow` reports the error.
 
 

@@ -49,7 +49,7 @@ def parse_signed_file(file: bytes) -> SignedWorkflow:
         )
     try:
         msgspec.convert(id, WorkflowId)
-    except (msgspec.ValidationError, UnicodeEncodeError):
+    except msgspec.ValidationError, UnicodeEncodeError:
         raise _invalid(
             f"the `workflow_id` of the signed file, {repr(id)[:100]}, is invalid: use up to 200 letters, "
             "digits and `-._~:`, and sign the file again"

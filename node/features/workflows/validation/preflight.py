@@ -251,7 +251,7 @@ def _check_definition(
 def _parse_version_2(payload: bytes) -> dict[str, Any] | None:
     try:
         tree = json.loads(without_lone_surrogates(payload))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return (
         tree

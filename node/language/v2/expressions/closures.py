@@ -130,7 +130,7 @@ def field(
         value = target(scope)
         try:
             return value[name]
-        except (KeyError, TypeError, IndexError, AttributeError):
+        except KeyError, TypeError, IndexError, AttributeError:
             if name == "length" and (isinstance(value, list) or type(value) is str):
                 return float(len(value))
             plain = value if isinstance(value, (dict, list)) else operators.to_plain_value(value)

@@ -118,7 +118,7 @@ def _date(cell: str, text: str, is_day_first: bool, is_order_declared: bool) -> 
         return day.isoformat() + _time(found)
     except InvalidCell:
         raise
-    except (ValueError, StopIteration):
+    except ValueError, StopIteration:
         raise InvalidCell(cell, "is not a date such as 2026-01-31, 31.01.2026 or 31 Jan 2026") from None
 
 

@@ -232,7 +232,7 @@ def _reason(error: ValueError, text: str) -> str:
 def _is_json(line: str) -> bool:
     try:
         json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -75,7 +75,7 @@ class TracingScope(ExpressionScope):
         try:
             with tolerating_mistakes():  # The traced step may have run in an earlier release.
                 run(self)
-        except (ExpressionError, RecursionError):
+        except ExpressionError, RecursionError:
             return ValueTrace(UNKNOWN, text, self.frame.parts)
         finally:
             self.names, self.current = names, current

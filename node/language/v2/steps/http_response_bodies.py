@@ -60,7 +60,7 @@ def error_response(response: HttpResponse) -> dict[str, Value]:
         try:
             body = body_value(response)
             encode([[[body]]])  # The error value adds levels of nesting.
-        except (ValueError, CodecError):
+        except ValueError, CodecError:
             body = _text_or_bytes(response)
     headers = dict(response.headers)
     fits = sum(len(name) + len(value) for name, value in headers.items()) <= ERROR_PART_BYTES_MAX

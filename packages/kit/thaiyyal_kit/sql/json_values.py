@@ -51,7 +51,7 @@ def is_json_document(text: str) -> bool:
         return False
     try:
         json.loads(text, parse_int=str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

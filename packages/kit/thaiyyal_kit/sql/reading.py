@@ -146,7 +146,7 @@ async def _is_shared(pool: Pool, source: str, values: Row, order: Order, key: li
 def _key(after: str, order: Order) -> list[Any]:
     try:
         key = unpacked(after)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         key = None
     if not isinstance(key, list) or len(key) != len(order.columns) or None in key:
         raise invalid("after is not the `next` of a page with this order_by")

@@ -153,7 +153,7 @@ class Simulation:
         with acting_as(caller):
             try:
                 return run(answer(self, False) if isinstance(question, q.Mutation) else answer(self))
-            except (Conflict, Forbidden, NotFound, RequestInvalid):
+            except Conflict, Forbidden, NotFound, RequestInvalid:
                 return None
 
     def caller(self, name: str) -> Caller:

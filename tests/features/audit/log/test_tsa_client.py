@@ -210,7 +210,7 @@ def verdicts(stamp: bytes, ca_file: Path | None, monkeypatch: pytest.MonkeyPatch
     ):
         try:
             results.append(bool(check()))
-        except (TimestampInvalid, ValueError):
+        except TimestampInvalid, ValueError:
             results.append(False)
     return results
 

@@ -184,7 +184,7 @@ def test_recorded_workflows_of_language_version_1(family):
             continue
         try:
             alone = [each | {"policy": {"priority": 5}} for each in case.workflow["nodes"]]
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             continue
         if len(alone) > 50:  # The time is quadratic in the number of steps.
             continue

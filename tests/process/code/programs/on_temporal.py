@@ -279,7 +279,7 @@ class Saga:
         try:
             for what in ("reserve", "charge", "ship"):
                 receipts.append(await write(url, what))
-        except (ActivityError, asyncio.CancelledError):
+        except ActivityError, asyncio.CancelledError:
             for receipt in reversed(receipts):
                 await write(url, f"undo {receipt}")
             raise
@@ -307,7 +307,7 @@ class Parcel:
         await write(url, f"pack {name}")
         try:
             return await read(url, f"weigh {name}")
-        except (ActivityError, asyncio.CancelledError):
+        except ActivityError, asyncio.CancelledError:
             await write(url, f"unpack {name}")
             raise
 

@@ -100,7 +100,7 @@ def test_level_1_is_followed_too():
 
 def test_a_long_chain_of_steps_that_are_all_alike_is_followed():
     ids = [f"s{n}" for n in range(200)]
-    old = flow(*map("{}>{}".format, ids, ids[1:]), **dict.fromkeys(ids, "input"))
+    old = flow(*map("{}>{}".format, ids, ids[1:], strict=False), **dict.fromkeys(ids, "input"))
     names = dict(zip(ids, reversed(ids), strict=True))
     assert pairs(old, with_steps_renamed(old, names).workflow).new_ids == names
 

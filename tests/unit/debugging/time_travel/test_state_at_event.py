@@ -51,7 +51,10 @@ def chain(count):
 
 def level1(*steps):
     ids = [each["id"] for each in steps]
-    return {"nodes": list(steps), "edges": flow(edges=" ".join(map("{}>{}".format, ids, ids[1:])))["edges"]}
+    return {
+        "nodes": list(steps),
+        "edges": flow(edges=" ".join(map("{}>{}".format, ids, ids[1:], strict=False)))["edges"],
+    }
 
 
 # ---- within one recorded event

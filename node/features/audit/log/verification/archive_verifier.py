@@ -230,7 +230,7 @@ class _SegmentCheck:
                 self._read_signed_segment(segments[0]).segment.first,
                 self._read_signed_segment(segments[-1]).segment.last,
             )
-        except (AuditVerificationError, OSError):  # Reported when that segment is verified.
+        except AuditVerificationError, OSError:  # Reported when that segment is verified.
             return False
         return last - first > _SINGLE_PROCESS_RECORDS_MAX
 

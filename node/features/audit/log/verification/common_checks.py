@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final, Literal, NoReturn, TypeVar
+from typing import Any, Final, Literal, NoReturn
 
 import msgspec
 from cryptography import x509
@@ -40,7 +40,6 @@ HASH: Final = re.compile("[0-9a-f]{64}")
 NO_TSA_CA: Final = "who issued the timestamps: pass the timestamp authority's CA certificate with --tsa-ca"
 _EARLY_MS_MAX: Final = 5 * 60_000  # Allows for clock skew.
 _HOUR_MS: Final = 3_600_000
-_Document = TypeVar("_Document")
 
 
 class AuditVerificationError(Exception):
@@ -84,7 +83,7 @@ def parse_document(content: bytes) -> Any:
     return parse_json(content.decode())
 
 
-def convert_json(value: Any, kind: type[_Document]) -> _Document:
+def convert_json[Document](value: Any, kind: type[Document]) -> Document:
     """Convert parsed JSON to the given type. Raises `ValueError`."""
     try:
         return msgspec.convert(value, kind)
@@ -141,7 +140,7 @@ def check_signed(seal: SignedHead, trusted: Sequence[x509.Certificate]) -> None:
         verify_signed_head(seal, trusted)
     except SignedHeadInvalid as error:
         raise AuditVerificationError("signature", f"its seal is invalid: {error}") from None
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise AuditVerificationError(
             "signature", "its seal is invalid: its signature or certificate cannot be read"
         ) from None
@@ -162,7 +161,7 @@ def parse_authority(value: Any) -> tuple[x509.Certificate, SignedHead | None] | 
         elif not is_signed_by(certificate, certificate):  # Only the self-signature shows that it is intact.
             return None
         return certificate, authority.vouched
-    except (ValueError, TypeError, x509.InvalidVersion):
+    except ValueError, TypeError, x509.InvalidVersion:
         return None
 
 
@@ -240,5 +239,5 @@ def format_time(at: int) -> str:
     """Format Unix milliseconds as `2026-03-31 23:00:04 UTC`."""
     try:
         return f"{datetime.fromtimestamp(at // 1000, UTC):%F %T} UTC"
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{at} ms after 1970"

@@ -148,7 +148,7 @@ class _ExportVerifier:
         if raw:
             try:
                 found = _number_of(raw).number
-            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
                 found = None
             if found != expected:
                 raise ChainBroken(

@@ -10,18 +10,16 @@ from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import BrokenExecutor, Future, ProcessPoolExecutor
 from multiprocessing.connection import Connection
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 _PENDING_PER_PROCESS: Final = 8
 """The number of items submitted in advance per process, so that a large item does not stall small ones."""
 _work: Callable[[Any], Any]  # Set only in child processes.
 
 
-def parallel_map(
-    work: Callable[[_Item], _Result], items: Sequence[_Item], processes: int
-) -> Generator[_Result, None, None]:
+def parallel_map[Item, Result](
+    work: Callable[[Item], Result], items: Sequence[Item], processes: int
+) -> Generator[Result]:
     """Yield the results in order. An exception from `work` is raised at the position of its item.
 
     Closing the generator ends the processes immediately. Raises `OSError` if a process dies.
@@ -32,7 +30,7 @@ def parallel_map(
     context = multiprocessing.get_context("spawn")  # A fork would inherit the caller's locks and connections.
     child_end, parent_end = context.Pipe(duplex=False)
     pool = ProcessPoolExecutor(min(processes, len(items)), context, _init_process, (work, child_end))
-    pending: deque[Future[_Result]] = deque()
+    pending: deque[Future[Result]] = deque()
     try:
         with pool, child_end, parent_end:
             for item in items:

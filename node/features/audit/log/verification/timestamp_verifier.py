@@ -9,7 +9,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -60,7 +60,6 @@ _PARSE_ERRORS: Final = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
 def verify_timestamp(
@@ -278,7 +277,9 @@ def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: 
     return limits.value.ca and is_within_path_length and (usage is None or usage.value.key_cert_sign)
 
 
-def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> x509.Extension[_Extension] | None:
+def _extension[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension]
+) -> x509.Extension[Extension] | None:
     try:
         return certificate.extensions.get_extension_for_class(kind)
     except x509.ExtensionNotFound:

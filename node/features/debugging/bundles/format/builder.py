@@ -132,7 +132,7 @@ class _ExecutionTree:
             else:
                 try:
                     waiting += self._add(child)
-                except (NotFound, Forbidden):
+                except NotFound, Forbidden:
                     why = "it is no longer stored, or you do not have permission to read it"
                 except NotRecorded:
                     why = "it has no recording"

@@ -134,7 +134,7 @@ def parse_definition(
     text = _utf8(name, content)
     try:
         compact = msgspec.json.format(text, indent=-1)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         parse_document(name, text, memory)
         raise BundleInvalid(f"{name}: invalid JSON") from None
     if len(compact) > body_bytes_max:

@@ -326,7 +326,7 @@ def _hex() -> JsonConverter:
     def read(plain: Any) -> bytes:
         try:
             return bytes.fromhex(plain)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise JsonMismatch("expected hexadecimal digits") from None
 
     return JsonConverter(lambda data: data.hex(), read)

@@ -52,7 +52,7 @@ def encoded_to_json(encoded: bytes) -> Any:
         text = _print(plain)
         if b'"$' not in text and _pack(_parse(text)) == encoded:
             return plain
-    except (msgspec.MsgspecError, TypeError, ValueError):
+    except msgspec.MsgspecError, TypeError, ValueError:
         pass  # it has types that JSON lacks
     return value_to_json(codec.decode(encoded))
 
@@ -111,7 +111,7 @@ def json_to_value(plain: Any) -> Value:
                 return reader(plain)
         except CodecError:
             raise
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise CodecError(f"the value under {tag} is not of that kind") from None
     return _read_within(plain, plain.items())
 

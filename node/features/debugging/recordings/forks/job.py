@@ -264,7 +264,7 @@ def _changed_inputs(reader: RecordingReader, old: bytes | None, new: bytes | Non
             return not (is_opaque(one) or is_opaque(other)) or repr(reader.decrypt(one)) != repr(
                 reader.decrypt(other)
             )
-        except (Conflict, NotFound):  # its payload is gone
+        except Conflict, NotFound:  # its payload is gone
             return True
 
     names = [name for name in before | after if differs(before.get(name), after.get(name))]

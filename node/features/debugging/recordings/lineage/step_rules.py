@@ -91,7 +91,7 @@ def trace_of(context: StepTraceContext) -> ValueTrace | None:
     rule = _RULES.get(context.step.type)
     try:
         return None if rule is None else rule(context)
-    except (TooManyElements, ExpressionError, StepFailed, LookupError, TypeError, ValueError):
+    except TooManyElements, ExpressionError, StepFailed, LookupError, TypeError, ValueError:
         return None  # values are masked, or re-evaluation differs
 
 

@@ -5,7 +5,7 @@ The leader responds to each data request with a `SerializedError`, or with a `Jo
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Raw, Struct
 
@@ -14,8 +14,6 @@ from node.language.packages.descriptions import PackageDescription
 from node.language.steps.base import StepParameters
 from node.values.classified_format import KeyScope
 from node.values.encryption import TenantKeys
-
-T = TypeVar("T")
 
 
 class JobRequest(Struct, frozen=True):
@@ -27,7 +25,7 @@ class JobRequest(Struct, frozen=True):
     until: int | None
 
 
-class JobDataResponse(Struct, Generic[T], frozen=True, array_like=True, tag=0):
+class JobDataResponse[T](Struct, frozen=True, array_like=True, tag=0):
     """The requested data. Data too large for one message follows in `pieces` further messages."""
 
     what: T

@@ -63,7 +63,7 @@ def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) ->
                 f"; these masks were used in place of values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
             )
         failure = serialize_error(0, error)
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         text = f"this cannot be computed within {limits.memory_bytes_max} bytes of memory (memory_bytes_max)"
         failure = serialize_error(0, TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}"))
     except Exception as error:  # its message may contain values, so it is dropped

@@ -29,7 +29,7 @@ def _delay(data: Data, wait: Suspend | None) -> ExternalStepRequest:
     if wait is not None and wait.until is not None:
         try:
             until: Value = time_rfc3339(datetime.fromtimestamp(wait.until, UTC))
-        except (OverflowError, ValueError):  # outside the range of `datetime`
+        except OverflowError, ValueError:  # outside the range of `datetime`
             until = wait.until
         return ExternalStepRequest("delay", "time", options={"until": until})
     return ExternalStepRequest("delay", "time", options={"duration_s": wait.duration_s if wait else 0.0})

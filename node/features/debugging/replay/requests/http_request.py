@@ -165,6 +165,6 @@ def _content(content: bytes, content_type: str) -> Value:
     if kind == "application/json" or kind.endswith("+json"):
         try:
             return decode_whole(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return Bytes(content)  # a string would be mistaken for a valid JSON string
     return text

@@ -115,7 +115,7 @@ class CallTracker:
         self._write(call)
         try:
             yield
-        except (Exception, EffectDenied, BaseExceptionGroup):
+        except Exception, EffectDenied, BaseExceptionGroup:
             if not call.tried:
                 raise
         finally:

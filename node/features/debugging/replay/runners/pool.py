@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.runners import limits
 from node.features.debugging.replay.runners.messages import Isolation, ReplayJobResult, ReplayRunnerSetup
 from node.features.debugging.replay.runners.runner import ReplayRunner
-
-K = TypeVar("K")
 
 
 class ReplayParameters(NamedTuple):
@@ -22,7 +20,7 @@ class ReplayParameters(NamedTuple):
     timeout_s: float = limits.replay_s_max
 
 
-class ReplayRunnerPool(Generic[K]):
+class ReplayRunnerPool[K]:
     """Owns the replay processes. `K` is the type of the caller's key for a job."""
 
     def __init__(

@@ -235,7 +235,7 @@ class ReplayRunner:
 def _decode_status(page: bytes) -> ReplayRunnerStatus:
     try:
         return msgspec.msgpack.decode(page[2 : 2 + int.from_bytes(page[:2], "big")], type=ReplayRunnerStatus)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ReplayRunnerStatus()
 
 

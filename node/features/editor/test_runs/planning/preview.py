@@ -136,7 +136,7 @@ def preview_expression(
             value = _evaluate_v2(resolver, step_id, text, is_template, field)
         else:
             value = text if is_template else _evaluate_v1(resolver, step_id, text)
-    except (ComputeBudgetExceeded, MemoryError):
+    except ComputeBudgetExceeded, MemoryError:
         raise PreviewError(
             "this is too expensive to preview while you type; test the step instead", is_missing=True
         ) from None
@@ -318,7 +318,7 @@ def evaluate_field(resolver: StepValueResolver, step_id: str, field: str) -> Val
         return text
     try:
         return _evaluate_v2(resolver.scope_for(step_id), step_id, text, True, field)
-    except (ComputeBudgetExceeded, MemoryError):
+    except ComputeBudgetExceeded, MemoryError:
         raise PreviewError("too much work") from None
 
 

@@ -42,7 +42,7 @@ def describe_write(resolver: StepValueResolver, step_id: str) -> str:
     def field_text(field: str) -> str:
         try:
             text = to_template_text(evaluate_field(resolver, step_id, field))
-        except (PreviewError, ValueError):
+        except PreviewError, ValueError:
             text = str(step.data.get(field))
         return text if len(text) <= _FIELD_CHARS_MAX else text[:_FIELD_CHARS_MAX] + "…"
 

@@ -235,7 +235,7 @@ class StepValueResolver:
             with self.context.bounded():
                 found = function(step, inputs, state, self.services)
                 return _run_without_waiting(found) if isinstance(found, Coroutine) else found
-        except (ComputeBudgetExceeded, MemoryError, RecursionError):
+        except ComputeBudgetExceeded, MemoryError, RecursionError:
             raise _ValueMissing({step.id: _TOO_MUCH}) from None
         except StepFailed:
             raise

@@ -188,7 +188,7 @@ def _call_bounded(function: Callable[..., Any], /, *arguments: Any, **options: A
             result = list(result)
         if isinstance(result, (str, list, tuple, dict, range)) and len(result) > LENGTH_MAX:
             raise NotConstantError
-    except (ArithmeticError, LookupError, TypeError, ValueError):
+    except ArithmeticError, LookupError, TypeError, ValueError:
         raise NotConstantError from None
     if isinstance(result, (int, float)) and not abs(result) < _NUMBER_MAX:
         raise NotConstantError

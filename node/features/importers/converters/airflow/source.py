@@ -73,7 +73,7 @@ def _parse(lines: list[str]) -> ast.Module:
         raise NotImportable(
             f"it is not valid Python ({where}{error.msg}): fix the error, and import it again"
         ) from None
-    except (ValueError, MemoryError, RecursionError):
+    except ValueError, MemoryError, RecursionError:
         raise NotImportable(
             "it cannot be parsed as Python: it is not text, or is nested too deeply"
         ) from None

@@ -40,7 +40,7 @@ build-backend = "hatchling.build"
 name = "{project}"
 version = "0.1.0"
 description = "Steps for workflows imported from Airflow DAGs"
-requires-python = ">=3.11"
+requires-python = ">=3.15"
 dependencies = [] # any libraries with wheels, but not thaiyyal-node: the host provides the module `thaiyyal`
 
 [project.entry-points."thaiyyal.steps"]

@@ -82,7 +82,7 @@ def parse_literal(type: Any, text: str) -> Any:
         raise UnsupportedNodeRedError(f"It has a value of the unsupported type {str(type)[:40]}.")
     try:
         value = json.loads(text, parse_constant=number_of_json, parse_float=number_of_json)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise UnsupportedNodeRedError("One of its values is not valid JSON.") from None
     level = [value]
     for _ in range(DEPTH_MAX):
