@@ -8,13 +8,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.auth.authentication import RequestCredentials
 from node.api.auth.policy_checks import enforce_policy
 from node.api.dependencies import ApiDependencies
 from node.api.partition_routing import Destination
-from node.api.requests.bodies import Body, check_depth, reader_of
+from node.api.requests.bodies import check_depth, reader_of
 from node.api.requests.consistency import STRONG_ONLY
 from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_query
@@ -116,7 +117,7 @@ class Call:
             _check_content_type(content_type)
         return await self.server.bodies.read(request)
 
-    async def read(self, kind: type[Body]) -> Body:
+    async def read[Body: Struct](self, kind: type[Body]) -> Body:
         """Decode the body as a struct, or raise `ApiError`. An empty optional body yields the defaults."""
         is_optional = self.route.body_optional
         body = await self.body() if self.request.body_exists or not is_optional else b""

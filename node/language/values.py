@@ -36,8 +36,11 @@ from decimal import Decimal
 from json.encoder import encode_basestring as _quote_json
 from typing import Any, Final
 
-type Value = Any
-"""Any type in the table above. It is `Any` because the union is recursive and every step function narrows it."""
+Value = Any
+"""Any type in the table above. It is `Any` because the union is recursive and every step function narrows it.
+
+It is not a `type` statement, because code that reads annotations compares them with `Any`.
+"""
 
 
 class Int64(int):
