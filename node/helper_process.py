@@ -22,13 +22,11 @@ import socket
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from subprocess import DEVNULL, Popen
-from typing import Final, Literal, Self, TypeVar
+from typing import Final, Literal, Self
 
 from node.descriptors import open_process
 from node.errors import TooLarge, Unavailable
 from node.framing import FrameTooLarge, receive_frame
-
-T = TypeVar("T")
 
 Detach = Literal["session", "group"] | None
 """Gives a child its own session or process group, so that Ctrl-C does not reach it.
@@ -288,7 +286,7 @@ class SupervisedHelper:
         finally:
             self.used_at = asyncio.get_running_loop().time()
 
-    async def run_repeatable(
+    async def run_repeatable[T](
         self, job: Callable[[HelperProcess], Awaitable[T]], on_lost: Callable[[], None]
     ) -> T:
         """Run a job that has no side effects. Raises `EOFError` if a new process dies during the job.
@@ -334,7 +332,7 @@ async def temporary_helper(module: str) -> AsyncIterator[HelperProcess]:
     await helper.stop()
 
 
-class HelperPool[H: "SupervisedHelper"]:
+class HelperPool[H: SupervisedHelper]:
     """Reuses idle helpers, and creates one when all are busy. The caller limits the number of concurrent leases."""
 
     def __init__(self, create: Callable[[], H]) -> None:

@@ -120,7 +120,7 @@ SCHEMA_NAMES: Final[dict[Any, tuple[str, dict[str, Any]]]] = {}
 """The name and the additional schema keywords of each class that `schema_name` decorates."""
 
 
-def schema_name(name: str, **keywords: Any) -> Callable[[type[T]], type[T]]:
+def schema_name[T](name: str, **keywords: Any) -> Callable[[type[T]], type[T]]:
     """Name a class's schema in the OpenAPI document. Without a name, a nested class is described in place."""
 
     def register(kind: type[T]) -> type[T]:

@@ -55,10 +55,7 @@ class Mock:
             return outcome
         try:
             signature = inspect.signature(outcome)
-        except (
-            TypeError,
-            ValueError,
-        ):  # Built-in types have none, and neither has `AsyncMock` in Python 3.11.
+        except TypeError, ValueError:  # Some built-in types have no signature.
             return outcome(**call.arguments)
         takes_all = any(each.kind is each.VAR_KEYWORD for each in signature.parameters.values())
         given = {

@@ -11,7 +11,7 @@ from copy import deepcopy
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, partial, wraps
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import msgspec
 import pytest
@@ -47,7 +47,6 @@ from thaiyyal.testing import Context
 from thaiyyal.workflows.declarations import EXACT_RESULT
 from thaiyyal.workflows.values.stored import load_inputs, stored_result
 
-T = TypeVar("T")
 _ENGINE: Final = ("pytest_thaiyyal.", "thaiyyal.")
 _MOCKABLE: Final = ("http", "sub_workflow")
 _SETTINGS: Final = base.Settings(allow_http=True, allow_localhost=True, allow_private_ips=True)
@@ -105,7 +104,7 @@ class TaskRunner:
                     f"the mock {name!r} matches no step, so the real step would run. Did you mean {meant!r}?"
                 )
 
-    def wait_for(self, awaitable: Awaitable[T], timeout_s: float | None) -> T:
+    def wait_for[T](self, awaitable: Awaitable[T], timeout_s: float | None) -> T:
         """Run a step's coroutine in real time, on an event loop that all steps of the test share."""
 
         async def limited() -> T:

@@ -424,7 +424,10 @@ FIELDS: Final = {
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
 TYPE_VARIABLES: Final[dict[str, dict[str, object]]] = {
-    **{module: {"T": _T} for module in ("analytics_files", "cluster", "connections", "letters", "marks")},
+    **{
+        module: {"T": _T}
+        for module in ("analytics_files", "answers", "client", "cluster", "connections", "letters", "marks")
+    },
     "erasure": {"T": _T, "P": _P},
 }
 """The type variables that a released module exported, and that the current module does not need."""
@@ -447,7 +450,7 @@ class RenamedField[T]:
     def __set_name__(self, owner: type, name: str) -> None:
         [self._field] = [old for old, new in FIELDS[owner.__name__].items() if new == name]
 
-    def __get__(self, instance: object, owner: type | None = None) -> _T:
+    def __get__(self, instance: object, owner: type | None = None) -> T:
         return cast(T, self if instance is None else getattr(instance, self._field))
 
 
@@ -463,10 +466,10 @@ class OldName:
         return getattr(instance, self._current)
 
 
-def with_old_names(name: str) -> Callable[[type[_T]], type[_T]]:
+def with_old_names[T](name: str) -> Callable[[type[T]], type[T]]:
     """Return a class decorator that adds the old names that `MEMBERS` and `ARGUMENTS` list for `name`."""
 
-    def decorate(kind: type[_T]) -> type[_T]:
+    def decorate(kind: type[T]) -> type[T]:
         for method, renamed in ARGUMENTS.get(name, {}).items():
             setattr(kind, method, _with_old_arguments(getattr(kind, method), renamed))
         for old, new in MEMBERS.get(name, {}).items():

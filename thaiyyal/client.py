@@ -35,7 +35,6 @@ from thaiyyal import _aliases
 from thaiyyal._blocking.client import SyncClient
 from thaiyyal._client import sub_apis
 from thaiyyal._client.async_client import Client
-from thaiyyal._client.blocking import T
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
 from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
 from thaiyyal.api.access.signing import signed_fields

@@ -37,7 +37,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, overload
 
 if TYPE_CHECKING:
     from thaiyyal.contract.certificates import StepCertificate
@@ -48,8 +48,6 @@ EFFECTS: Final = ("pure", "read", "write")
 NAME_PATTERN: Final = re.compile(r"[a-z][a-z0-9_.\-]{0,127}\Z")
 
 _RETRY_AFTER_S_MAX: Final = 10**9  # The value must fit into the integer field of a result.
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class StepFailed(Exception):
@@ -304,11 +302,11 @@ def registered() -> Mapping[str, UserStepType]:
 
 
 @overload
-def step_type[F: Callable[..., Any]](name: _F, /) -> _F: ...
+def step_type[F: Callable[..., Any]](name: F, /) -> F: ...
 @overload
-def step_type(
+def step_type[F: Callable[..., Any]](
     name: str | None = None, /, *, effect: Effect = "write", repeatable: bool = False
-) -> Callable[[_F], _F]: ...
+) -> Callable[[F], F]: ...
 def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool = False) -> Any:
     """Register the decorated function as a step type. The name defaults to the function's name.
 
@@ -322,7 +320,7 @@ def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool
     if callable(name):
         return step_type()(name)
 
-    def register(function: _F) -> _F:
+    def register[F: Callable[..., Any]](function: F) -> F:
         declared = describe(
             function, name=name or getattr(function, "__name__", ""), effect=effect, repeatable=repeatable
         )

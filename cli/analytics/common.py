@@ -13,7 +13,7 @@ from rich.text import Text
 
 from cli.analytics.formatting import period_text
 from cli.common.node_calls import call_node
-from cli.common.options import Command, option_group
+from cli.common.options import option_group
 from cli.common.time_options import period_option
 from cli.ui.output import (
     abbreviate_list,
@@ -45,7 +45,7 @@ all_tenants_option = click.option(
 )
 
 
-def period_options(command: Command) -> Command:
+def period_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options `--last`, `--since`, `--before` and `--version` to a command."""
     options = (
         click.option("--last", metavar="DURATION", help="Length of the period, such as 90m.  [default: 7d]"),

@@ -10,7 +10,6 @@ from typing import Any, Final
 import click
 
 from cli.approvals.change_request_output import approval_due_text, print_pending_approval, still_open_text
-from cli.common.options import Command
 from cli.ui.output import note
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.client import ApprovalOptions, ApprovalRequired
@@ -21,7 +20,7 @@ _reason_chars_max: Final = 1000
 """The node's limit. It is checked here because the node would check it only after the call is pending."""
 
 
-def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
+def change_request_options_with[Command: Callable[..., Any]](wait_help: str) -> Callable[[Command], Command]:
     """Return a variant of `change_request_options` with custom help text for `--wait`."""
 
     def add(command: Command) -> Command:
@@ -38,7 +37,7 @@ def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
     return add
 
 
-def change_request_options(command: Command) -> Command:
+def change_request_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--wait` and `--urgent` to a command that changes something. `call_node` applies them."""
     return change_request_options_with("If this needs approval, wait for it and then continue.")(command)
 

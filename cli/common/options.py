@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.shell_completion import CompletionItem
@@ -26,10 +26,8 @@ from thaiyyal.files import File
 if TYPE_CHECKING:
     from thaiyyal.client import Client
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
-
-def option_group(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
+def option_group[Command: Callable[..., Any]](*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
     """Return a decorator that adds several options to a command. `--help` shows them in the given order."""
 
     def add_options(command: Command) -> Command:
@@ -82,7 +80,7 @@ def json_option[Command: Callable[..., Any]](command: Command) -> Command:
     return click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")(command)
 
 
-def partition_option(help: str) -> Callable[[Command], Command]:
+def partition_option[Command: Callable[..., Any]](help: str) -> Callable[[Command], Command]:
     """Return a decorator that adds `--partition NAME`. The value is None if the option is absent."""
 
     def check(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:

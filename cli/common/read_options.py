@@ -5,14 +5,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
 import click
 
 from cli.common.approval_options import is_mutating_command
-from cli.common.options import Command
 from cli.ui.hints import NODE_OPTION_KEY, RESPONDER_KEY
 from cli.ui.output import note
 from cli.ui.wait_notices import explained_waits
@@ -24,7 +23,7 @@ _HINTED: Final = "cli.common.read_options.hinted"
 _STRONG: Final = "cli.common.read_options.strong"
 
 
-def strong_option(command: Command) -> Command:
+def strong_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--strong` to a command whose reads a replica may serve."""
     return click.option(
         "--strong",
@@ -40,7 +39,7 @@ def require_strong_reads() -> None:
     click.get_current_context().meta[_STRONG] = True
 
 
-def why_option(command: Command) -> Command:
+def why_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--why` to a command that shows values."""
     return click.option(
         "--why",

@@ -91,7 +91,7 @@ def period_option(
     name: str, parameter: str, callback: Callable[..., Any] | None = None, **settings: Any
 ) -> Callable[[Any], Any]:
     """Return a decorator that adds `--since` or `--before`, and passes it to the command as `parameter`."""
-    defaults = {"metavar": "TIME", "help": SINCE_HELP if name == "--since" else BEFORE_HELP}
+    defaults: dict[str, Any] = {"metavar": "TIME", "help": SINCE_HELP if name == "--since" else BEFORE_HELP}
     return click.option(name, parameter, type=click.UNPROCESSED, callback=callback, **defaults | settings)
 
 

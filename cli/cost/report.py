@@ -13,7 +13,7 @@ import click
 from cli.analytics.common import warn_of_gaps
 from cli.command_registry import CommandGroup
 from cli.common.node_calls import call_node
-from cli.common.options import Command, json_option, node_option, option_group
+from cli.common.options import json_option, node_option, option_group
 from cli.common.time_options import period_option, to_day
 from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
 from cli.ui.paging import note_truncated
@@ -41,7 +41,7 @@ _LINE_LABELS: Final = {
 }
 
 
-def scope_options(command: Command) -> Command:
+def scope_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that select the days, tenant and workflow."""
     options = (
         click.option(

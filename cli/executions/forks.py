@@ -13,7 +13,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.consent import with_consent
 from cli.common.files import json_value, read_workflow_file
 from cli.common.node_calls import call_node
-from cli.common.options import Command, complete_file_path, option_group, parse_pairs, yes_option
+from cli.common.options import complete_file_path, option_group, parse_pairs, yes_option
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.batch_changes import by_option, reason_option, show_changed
@@ -40,7 +40,7 @@ class ForkArguments:
     yes: bool
 
 
-def iteration_option(help: str) -> Callable[[Command], Command]:
+def iteration_option[Command: Callable[..., Any]](help: str) -> Callable[[Command], Command]:
     """Return the `--path` option, which selects a loop iteration such as `2,0`."""
 
     def read(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[int, ...] | None:
@@ -52,7 +52,7 @@ def iteration_option(help: str) -> Callable[[Command], Command]:
     return click.option("--path", metavar="2,0", callback=read, help=help)
 
 
-def fork_options(command: Command) -> Command:
+def fork_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add an option or argument for each field of `ForkArguments`."""
     options: list[Callable[[Command], Command]] = [
         click.argument("from_step", metavar="[STEP]", required=False),

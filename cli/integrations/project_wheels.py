@@ -15,6 +15,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from packaging.markers import Marker
+from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
@@ -33,7 +34,6 @@ from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import read_wheel
 from node.features.integrations.packages.wheel_selection import (
     NoCompatibleBuild,
-    parse_requirement,
     select_wheels,
 )
 from node.features.integrations.sources.errors import WheelResolutionError, WheelsUnavailable
@@ -144,7 +144,7 @@ class ProjectCollector(WheelCollector):
         self._index.note(f"resolving {self._requested} for {machine.name}")
         parsed = [
             each
-            for each in map(parse_requirement, self._own.requires)
+            for each in map(Requirement, self._own.requires)
             if not each.marker or each.marker.evaluate({**machine.markers, "extra": ""})
         ]
         for each in parsed:
@@ -270,7 +270,7 @@ def _stored_requirements(settings: Table, package: str, text: str) -> list[str]:
 
     Nodes know nothing of overrides and exclusions, so these are applied here. URLs are removed for their credentials.
     """
-    requirement = parse_requirement(text)
+    requirement = Requirement(text)
     name = canonicalize_name(requirement.name)
 
     def rules(key: str) -> list[str]:
@@ -284,8 +284,7 @@ def _stored_requirements(settings: Table, package: str, text: str) -> list[str]:
         ]
         groups = (scoped, [each for each in listed if isinstance(each, str)])
         found = [
-            [line for line in group if canonicalize_name(parse_requirement(line).name) == name]
-            for group in groups
+            [line for line in group if canonicalize_name(Requirement(line).name) == name] for group in groups
         ]
         return found[0] or found[1]
 
@@ -294,7 +293,7 @@ def _stored_requirements(settings: Table, package: str, text: str) -> list[str]:
     if not (overrides := rules("override-dependencies")) and not requirement.url:
         return [text]
     extras = re.findall(r'extra == "[^"]*"', str(requirement.marker)) if overrides else []
-    stored = list(map(parse_requirement, overrides)) or [requirement]
+    stored = list(map(Requirement, overrides)) or [requirement]
     for each in stored:
         each.url = None
         if extras:  # An override of an optional dependency stays optional.

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from packaging.requirements import InvalidRequirement
+from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 
 from cli.integrations.uv_project import (
@@ -24,7 +24,6 @@ from cli.integrations.uv_project import (
     with_variables,
 )
 from cli.project.python_files import SourceFiles, StepsInvalid, read_file
-from node.features.integrations.packages.wheel_selection import parse_requirement
 from node.features.integrations.sources.errors import SourceUnusable
 from node.features.integrations.sources.uv_command import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
@@ -133,7 +132,7 @@ def _checked(declared: Sequence[tuple[str, str]], file: Path, settings: list[Dec
     requirements, sources = set(), defaultdict(list)
     for location, text in declared:
         try:
-            requirement = parse_requirement(text)
+            requirement = Requirement(text)
         except InvalidRequirement:  # The text is not quoted, because a URL may hold a password.
             raise StepsInvalid(
                 f"{location}: write a dependency as NAME, NAME>=VERSION or NAME @ URL"

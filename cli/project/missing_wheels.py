@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from cli.common import exits
@@ -13,7 +14,6 @@ from cli.integrations.uv_project import read_project
 from cli.project.dependencies import Dependencies
 from cli.ui.output import abbreviate_list
 from cli.workflows.folder_plan import ResourceItem
-from node.features.integrations.packages.wheel_selection import parse_requirement
 from node.features.integrations.sources.errors import SourceUnusable
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
@@ -49,7 +49,7 @@ async def plan_missing_wheels(
             project = dependencies.project if dependencies and dependencies.file else read_project(folder)
         except (SourceUnusable, OSError) as error:
             raise exits.Stop(str(error), exits.NOT_OK) from None
-        requirements = map(parse_requirement, dependencies.requirements if dependencies else ())
+        requirements = map(Requirement, dependencies.requirements if dependencies else ())
         declared = {canonicalize_name(each.name) for each in requirements} if dependencies else None
         lines = []
         for version, failure in zip(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -12,7 +12,6 @@ import msgspec
 from cli.common import exits
 from cli.common.files import read_text
 from cli.common.node_calls import call_node
-from cli.common.options import Command
 from cli.ui.output import json_text, note, one_line
 from node.features.templates.format.parameters import (
     AnswersInvalid,
@@ -23,7 +22,7 @@ from node.features.templates.format.parameters import (
 from thaiyyal.api.templates.calls import JsonObject
 
 
-def parameter_option(command: Command) -> Command:
+def parameter_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the `-p` option, which collects the unparsed values by parameter name."""
     return click.option(
         "--parameter",

@@ -18,7 +18,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.files import InvalidDocumentFile, file_bytes_max, read_bytes
 from cli.common.node_calls import call_node
 from cli.common.node_labels import on_option
-from cli.common.options import Command, json_option, node_option
+from cli.common.options import json_option, node_option
 from cli.common.read_options import require_strong_reads
 from cli.project.config import read_config
 from cli.project.layout import PROJECT_FILE, Project, find_project
@@ -212,7 +212,7 @@ reason_option: Final = click.option(
 )
 
 
-def target_options(command: Command) -> Command:
+def target_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that say where workflows are registered, and whether they become live."""
     for option in (
         on_option,
@@ -232,7 +232,7 @@ def target_options(command: Command) -> Command:
     return command
 
 
-def _plan_options(command: Command) -> Command:
+def _plan_options[Command: Callable[..., Any]](command: Command) -> Command:
     for option in (
         target_options,
         click.option(

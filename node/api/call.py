@@ -23,7 +23,7 @@ from node.api.router import STRONG_QUERY, Route
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, set_caller
-from node.cluster.rpc.queries import A, Mutation, Query
+from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import (
     Conflict,
@@ -99,7 +99,7 @@ class Call:
         set_caller(caller)
         return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
 
-    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader[A](self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Send a query or mutation to the leader, and return its result."""
         return await self.node.call_leader(request, stale=stale)
 

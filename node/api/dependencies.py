@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from node.api.auth.authentication import Authenticator
 from node.api.auth.oidc_client import OidcClient
@@ -28,8 +28,6 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.telemetry.tracing import Tracer
 from node.worker.python_steps.module_inventory import StepModule
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,7 +66,7 @@ class ApiDependencies:
     issuer: OidcClient | None = None  # set if SSO login is configured
     step_modules: Sequence[StepModule] = ()  # the modules that --load imported
 
-    def service(self, kind: type[T]) -> T:
+    def service[T](self, kind: type[T]) -> T:
         """Return the background service of this type, or raise `Unavailable`."""
         for service in self.background.values():
             if isinstance(service, kind):

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar, cast, runtime_checkable
+from typing import Any, Final, Protocol, cast, runtime_checkable
 
 from aiohttp import web
 
@@ -73,8 +73,6 @@ from node.telemetry.tracing import RequestTrace
 from node.worker.shared_limit import SharedCount
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 STREAM_REAUTHORIZE_S: Final = 10.0
@@ -248,7 +246,7 @@ class ApiServer:
         self._background.add(task)
         task.add_done_callback(self._background.discard)
 
-    def singleton(self, kind: type[T]) -> T:
+    def singleton[T](self, kind: type[T]) -> T:
         """Return this server's instance of a class, creating it on first use. Features store state in it."""
         found: T | None = self._singletons.get(kind)
         if found is None:

@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, cast
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from node.api.partition_routing import PartitionRouter, PartitionServer, is_repe
 from node.api.tenant_locator import LOOKUP_S, PARTITION_WAIT_S
 from node.caller import ANY_EPOCH, Caller, acting_as, current_caller
 from node.cluster.rpc.forwarding import continuing_in_doubt
-from node.cluster.rpc.queries import A, Mutation, Query, with_key
+from node.cluster.rpc.queries import Mutation, Query, with_key
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, ForwardingEngine, StartRequest
 from node.errors import OutcomeUnknown, ThaiyyalError, Unavailable, WrongPartition
 from thaiyyal._backoff import backoff_s
@@ -28,7 +28,6 @@ from thaiyyal._backoff import backoff_s
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
-T = TypeVar("T")
 
 _WAIT_S_MIN: Final = 0.05
 
@@ -81,7 +80,7 @@ class Pursuit[S: _Server]:
         is_routed = caller is not None and caller.epoch >= 0 and caller.tenant == self._tenant
         return replace(caller, epoch=self._epoch) if caller is not None and is_routed else caller
 
-    async def run(self, error: WrongPartition, work: Callable[[S], Awaitable[T]]) -> T:
+    async def run[T](self, error: WrongPartition, work: Callable[[S], Awaitable[T]]) -> T:
         """Repeat `work` until a partition accepts it. Raises its errors, those of `next_server` or `OutcomeUnknown`."""
         while True:
             self._in_doubt = self._in_doubt or error.in_doubt
@@ -122,7 +121,7 @@ class TenantFollower:
             raise error
         return Pursuit(self._server, tenant or caller.tenant)
 
-    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader[A](self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """See `LeaderCaller`."""
         is_mutation = isinstance(request, Mutation)
         if is_mutation:

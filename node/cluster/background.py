@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar, Protocol, Self, TypeVar, runtime_checkable
+from typing import Any, ClassVar, Protocol, Self, runtime_checkable
 
 from node.cluster.control import ClusterControl
 from node.cluster.interfaces import ExecutionStarter
@@ -40,8 +40,6 @@ from node.worker.hosts.manager import HostManager
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
 from raft.driver import Raft
-
-T = TypeVar("T")
 
 
 @runtime_checkable
@@ -116,7 +114,7 @@ class NodeContext:
         """Return the voters that are not witnesses."""
         return self.voters() - self.witnesses()
 
-    def service(self, kind: type[T]) -> T:
+    def service[T](self, kind: type[T]) -> T:
         """Return another feature's background service by its type. Raises `Unavailable`."""
         for service in self.background.values():
             if isinstance(service, kind):

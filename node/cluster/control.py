@@ -14,7 +14,7 @@ import asyncio
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -61,8 +61,6 @@ from node.errors import (
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class _NodeRequest(Struct, frozen=True):
@@ -339,7 +337,7 @@ class ClusterControl:
         async for chunk in self._calls.stream(leader, "admin.backup", request):
             yield chunk
 
-    async def _call_leader(
+    async def _call_leader[T](
         self,
         method: str,
         request: Struct,
@@ -458,7 +456,7 @@ class ClusterControl:
         self._register("check_departure", Departure, self._on_check_departure)
         self._register("replace_trust", _RotateRequest, self._on_replace_trust)
 
-    def _register(self, method: str, request_type: type[T], handle: Callable[[T], Awaitable[Any]]) -> None:
+    def _register[T](self, method: str, request_type: type[T], handle: Callable[[T], Awaitable[Any]]) -> None:
         decode = msgspec.msgpack.Decoder(request_type).decode
 
         async def handler(sender: str, payload: bytes) -> bytes:

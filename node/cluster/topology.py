@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import TypeVar
 
 from node.coordinator.engine import ExecutionEvent
 from node.errors import ThaiyyalError
-
-T = TypeVar("T")
 
 
 class ReadRouter(ABC):
@@ -105,7 +102,7 @@ class Topology(ABC):
         """Wait until the leader is reachable. Raises `Unavailable` on timeout, or if this node is cut off."""
 
     @abstractmethod
-    async def unless_cut_off(self, work: Awaitable[T]) -> T:
+    async def unless_cut_off[T](self, work: Awaitable[T]) -> T:
         """Await a call to the leader. Raises `OutcomeUnknown` if this node is cut off in the meantime."""
 
     @abstractmethod

@@ -11,7 +11,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from node.coordinator.change_feed import FeedPiece
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
@@ -53,8 +53,6 @@ from node.execution_duration import duration_s
 from node.feature_levels import LEVEL_0_24
 from node.identity.chain_signatures import ChainSigner
 from raft.driver import LeaderReady
-
-T = TypeVar("T")
 
 
 class Coordinator:
@@ -354,7 +352,7 @@ class Coordinator:
             await close()
         await self.stores.close()
 
-    def singleton(self, kind: Callable[[Coordinator], T]) -> T:
+    def singleton[T](self, kind: Callable[[Coordinator], T]) -> T:
         """Return this coordinator's only instance of a feature's class. The first call creates it with `kind(self)`.
 
         A feature stores the in-memory state that its queries and its background service share in such an object.

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.coordinator.remote_step_types import PythonStep
 from node.errors import Conflict, Problem
@@ -63,7 +63,6 @@ class CompiledDefinition:
     types: DeclaredTypes | None = None
 
 
-T = TypeVar("T")
 _SENT = b"+"
 
 
@@ -161,7 +160,7 @@ class DefinitionCache:
                     self._bytes -= _size(self._by_name.pop(key))
         return name or hashlib.sha256(raw).digest() + self._sent
 
-    async def offload(self, size: int, work: Callable[[], T]) -> T:
+    async def offload[T](self, size: int, work: Callable[[], T]) -> T:
         """Run work on `size` bytes of payloads, in the compiler's thread if that is large."""
         if size <= self._inline_bytes_max or self._executor is None:
             return work()

@@ -12,7 +12,7 @@ The structs are also sent between nodes as arrays, so add new fields at the end,
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, runtime_checkable
+from typing import Annotated, Any, Final, Literal, Protocol, runtime_checkable
 
 import msgspec
 from msgspec import Struct
@@ -29,8 +29,6 @@ from node.language.messages import NewDataKey, StepError, Usage, WorkflowClassif
 from node.language.v2.steps.tags import TEST_RUN_TAG as TEST_RUN_TAG
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
-
-T = TypeVar("T")
 
 TERMINAL: frozenset[str] = frozenset({"completed", "failed", "cancelled", "terminated"})
 
@@ -405,7 +403,7 @@ class Engine(Protocol):
         """Return an execution's view. With `stale`, read the local replica at once. `freshness()` gives its age."""
         ...
 
-    async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
+    async def together[T](self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
         """Run several reads, sending their `get` calls and queries to the leader as one request.
 
         Returns their results in order. None of them may wait for long.

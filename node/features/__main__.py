@@ -35,7 +35,7 @@ def _next_command_tag() -> int:
         *CORE.commands,
         *(command for each in features() for command in each.find_definitions("state", Command)),
     ]
-    return 1 + max(command.__struct_config__.tag or 0 for command in commands)
+    return 1 + max(int(command.__struct_config__.tag or 0) for command in commands)
 
 
 if __name__ == "__main__":

@@ -572,7 +572,7 @@ def with_floats(value: Value) -> Value:
         if _WITHOUT_INTEGERS.issuperset(map(type, value)):
             return value
         made = [with_floats(item) for item in value]
-        return made if any(map(operator.is_not, made, value, strict=False)) else value
+        return made if any(map(operator.is_not, made, value, strict=True)) else value
     return value
 
 

@@ -88,8 +88,7 @@ class PeerSocket:
 
     def abort(self) -> None:
         """Close immediately, discarding unsent data and waking the reader."""
-        with suppress(AttributeError):  # asyncio's TLS transport that was closed twice, in Python 3.11.2
-            self._transport.abort()
+        self._transport.abort()
         if isinstance(self._websocket, DialledSocket):
             self._websocket.response.close()  # releases the connection to the session
 

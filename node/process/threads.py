@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import ParamSpec, TypeVar
 
 from node.telemetry.logs import logged_partition
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class PartitionThreads(ThreadPoolExecutor):
@@ -21,7 +17,7 @@ class PartitionThreads(ThreadPoolExecutor):
         self._threads_max = threads_max
         self._others: dict[str, ThreadPoolExecutor] = {}
 
-    def submit(self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
         """Queue a call for the threads of the running task's partition."""
         if not (name := logged_partition.get()):
             return super().submit(work, *arguments, **options)

@@ -67,6 +67,8 @@ def test_the_node_starts_processes_through_one_launcher() -> None:
         # These scripts run with only the standard library.
         "node/features/audit/log/enclosed/verify.py",
         "node/worker/resource_limits/limit_supervisor.py",
+        # A template, which the launcher has started, forks the runners.
+        "node/worker/runtime/fork_server.py",
         # This is a blocking, parallel `map`.
         "node/features/audit/log/verification/process_pool.py",
     }, "use node/helper_process.py"

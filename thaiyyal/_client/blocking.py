@@ -8,12 +8,10 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from queue import SimpleQueue
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 if TYPE_CHECKING:
     from thaiyyal._client.async_client import Client
-
-T = TypeVar("T")
 
 
 class BlockingClient:
@@ -50,10 +48,10 @@ class BlockingClient:
             await asyncio.wait(others)
         await self._calls.close()
 
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+    def _wait[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def _iterate(self, source: AsyncIterator[T], *, buffered_max: int = sys.maxsize) -> Iterator[T]:
+    def _iterate[T](self, source: AsyncIterator[T], *, buffered_max: int = sys.maxsize) -> Iterator[T]:
         """Turn an async iterator into a blocking one. The source waits if over `buffered_max` items are unread."""
         queue: SimpleQueue[T | BaseException | None] = SimpleQueue()
         buffer_slots = asyncio.Semaphore(buffered_max)
@@ -88,10 +86,10 @@ class BlockingCalls:
         self._calls = calls
         self._run = wait
 
-    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+    def _wait[T](self, work: Coroutine[Any, Any, T]) -> T:
         return cast(T, self._run(work))
 
-    def _iterate(self, source: AsyncIterator[T]) -> Iterator[T]:
+    def _iterate[T](self, source: AsyncIterator[T]) -> Iterator[T]:
         """Turn an async iterator into a blocking one. It does not read ahead, so a download needs little memory."""
 
         async def next_item() -> T | None:

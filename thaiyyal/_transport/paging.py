@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from thaiyyal._transport.connection import ClusterConnection
 
-T = TypeVar("T")
 
-
-class Listing(tuple[T, ...]):
+class Listing[T](tuple[T, ...]):
     """A tuple of items. Its attribute `truncated` is true if the node has more items than these."""
 
     truncated: bool

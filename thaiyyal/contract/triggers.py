@@ -19,7 +19,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from types import MappingProxyType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from thaiyyal.step_types import NAME_PATTERN, StepTypeError
 
@@ -30,8 +30,6 @@ NOT_ACKNOWLEDGED: Final = "not_acknowledged"
 
 GIVEN: Final = ("position", "partition", "ctx")
 """The parameters that the node fills, and that are therefore not fields."""
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 @dataclass(slots=True)
@@ -117,7 +115,7 @@ def registered() -> Mapping[str, Trigger]:
     return MappingProxyType(_registered)
 
 
-def trigger(name: str, /, *, partitions: Partitions | None = None) -> Callable[[_F], _F]:
+def trigger[F: Callable[..., Any]](name: str, /, *, partitions: Partitions | None = None) -> Callable[[F], F]:
     """Register the decorated async generator as a trigger, and return it unchanged.
 
     `partitions` is an `async def` function that takes any of the trigger's fields and returns the current partition
@@ -128,7 +126,7 @@ def trigger(name: str, /, *, partitions: Partitions | None = None) -> Callable[[
             f"{name!r} is not a valid trigger name; use a name such as @trigger('acme.tickets')"
         )
 
-    def register(function: _F) -> _F:
+    def register(function: F) -> F:
         if not inspect.isasyncgenfunction(inspect.unwrap(function)):
             raise StepTypeError(f"trigger {name} must be an `async def` function that yields events")
         parameters = inspect.signature(function).parameters

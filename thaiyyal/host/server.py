@@ -76,7 +76,8 @@ class HostServer:
     async def _dispatch_operation(
         self, number: int, operation: str, connection: Any, arguments: list[Any]
     ) -> Any:
-        match [operation, *arguments]:
+        request: list[Any] = [operation, *arguments]
+        match request:
             case ["describe"]:
                 return self._metadata | describe_all()
             case ["test"]:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from thaiyyal.step_types import StepTypeError
 
@@ -18,7 +18,6 @@ As an input, it is stored with the execution, so it also applies after a retry o
 node/language/exact_results.py.
 """
 
-_F = TypeVar("_F", bound=Callable[..., Coroutine[Any, Any, Any]])
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.\-]{0,99}\Z")
 
 
@@ -47,16 +46,16 @@ def declaration_of(function: object) -> DeclaredWorkflow | None:
 
 
 @overload
-def workflow[F: Callable[..., Coroutine[Any, Any, Any]]](name: _F, /) -> _F: ...
+def workflow[F: Callable[..., Coroutine[Any, Any, Any]]](name: F, /) -> F: ...
 @overload
-def workflow(
+def workflow[F: Callable[..., Coroutine[Any, Any, Any]]](
     name: str | None = None,
     /,
     *,
     policy: Mapping[str, Any] | None = None,
     subject: str | Sequence[str] | None = None,
     classes: Mapping[str, str | Sequence[str]] | None = None,
-) -> Callable[[_F], _F]: ...
+) -> Callable[[F], F]: ...
 def workflow(
     name: Any = None,
     /,
@@ -75,7 +74,7 @@ def workflow(
     if callable(name):
         return workflow()(name)
 
-    def register(function: _F) -> _F:
+    def register[F: Callable[..., Coroutine[Any, Any, Any]]](function: F) -> F:
         id = name or getattr(function, "__name__", "")
         _check(id, function)
         other = _registered.get(id)

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 import click
 from rich.text import Text
@@ -31,7 +31,6 @@ from cli.common import exits
 from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import (
-    Command,
     DurationParam,
     InputPairs,
     json_option,
@@ -81,7 +80,7 @@ def _check_approval_id(context: click.Context, parameter: click.Parameter, id: s
 approval_argument = click.argument("id", metavar="ID", callback=_check_approval_id)
 
 
-def form_options(command: Command) -> Command:
+def form_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add `--field` and `--file`, which fill in an approval's form."""
     fields = click.option(
         "--field",

@@ -17,7 +17,6 @@ from cli.common.consent import RESEND_UNKNOWN, resend_unknown_option, with_conse
 from cli.common.files import json_value
 from cli.common.node_calls import call_node
 from cli.common.options import (
-    Command,
     DurationParam,
     always_json_option,
     confirm,
@@ -59,7 +58,7 @@ _FILTERS: Final = (
 )
 
 
-def filter_options(command: Command) -> Command:
+def filter_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that select dead letters. The command receives them as `**filters`."""
     command = click.option("--up-to", metavar="ID", help="Include only this dead letter and earlier ones.")(
         command

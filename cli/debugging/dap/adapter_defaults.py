@@ -5,14 +5,11 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import TypeVar
 
 from cli.debugging.dap.arguments import AttachArguments, LaunchArguments, as_list
 from cli.debugging.dap.editor import DapRequest, DapRequestError, path_of
 from thaiyyal._transport.connection import normalize_address
 from thaiyyal.client import Client, RetrySettings
-
-C = TypeVar("C", LaunchArguments, AttachArguments)
 
 
 @dataclass(frozen=True)
@@ -22,7 +19,7 @@ class AdapterDefaults:
     addresses: list[str]
     folder: str
 
-    def configuration(self, request: DapRequest, kind: type[C]) -> C:
+    def configuration[C: (LaunchArguments, AttachArguments)](self, request: DapRequest, kind: type[C]) -> C:
         """Parse a configuration and change to its `cwd`. Raises `DapRequestError`.
 
         Editors add their own fields, so an unknown field is rejected only if it is `token` or looks like a typo.

@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import IO, Any, Protocol, TypeVar
+from typing import IO, Any, Protocol
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -15,8 +15,6 @@ from cli.debugging.dap.arguments import InitializeArguments
 from cli.debugging.dap.framing import Message, encode_message
 from cli.debugging.time_travel.formatting import escape_unprintable
 from node.language.loading.json_positions import TextPosition
-
-T = TypeVar("T")
 
 
 class DapRequestError(Exception):
@@ -130,7 +128,7 @@ class DapRequest:
         self._seq = message["seq"]
         self._has_responded = False
 
-    def arguments(self, kind: type[T]) -> T:
+    def arguments[T](self, kind: type[T]) -> T:
         """Parse the arguments. Raises `DapRequestError`."""
         try:
             return msgspec.convert(self.raw_arguments, kind)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from cli.debugging.time_travel.bundle_process import BundleProcess
 from cli.debugging.time_travel.bundle_responses import (
@@ -36,8 +36,6 @@ from thaiyyal.api.debugging.time_travel import (
 from thaiyyal.client import ApiError, Event, Execution, NotRecorded
 from thaiyyal.files import from_json
 from thaiyyal.models import parse_event, parse_execution
-
-T = TypeVar("T")
 
 
 class BundleClient:
@@ -108,7 +106,7 @@ class BundleClient:
             request, lambda answer: replace(parse_lineage(answer["origin"]), raw=answer)
         )
 
-    async def _request(self, request: BundleRequest, convert: Callable[[dict[str, Any]], T]) -> T:
+    async def _request[T](self, request: BundleRequest, convert: Callable[[dict[str, Any]], T]) -> T:
         loop = asyncio.get_running_loop()
         if self._loop_lock is None or self._loop_lock[0] is not loop:
             self._loop_lock = loop, asyncio.Lock()

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from gzip import GzipFile
 from io import BytesIO
-from typing import Final, TypeVar
+from typing import Final
 
 from aiohttp import web
 
@@ -21,8 +21,6 @@ from node.errors import (
     Overloaded,
 )
 from node.worker.shared_limit import SharedCount
-
-T = TypeVar("T")
 
 _GZIP: Final = ("gzip", "x-gzip")
 
@@ -120,7 +118,7 @@ class BodyReceiver:
         text = f"the body is larger than {getattr(self._settings, limit)} bytes (limit: {limit})"
         return ApiError("too_large", text)
 
-    async def decode(self, size: int, work: Callable[[], T]) -> T:
+    async def decode[T](self, size: int, work: Callable[[], T]) -> T:
         """Run `work`, which decodes `size` bytes of a body, and return its result. Raises `Overloaded`.
 
         Large bodies are decoded in a single thread, because that thread competes with the event loop for the CPU. They

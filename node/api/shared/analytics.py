@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -24,8 +24,6 @@ from node.cluster.background import BackgroundService
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.errors import Forbidden
 
-A = TypeVar("A")
-
 ANALYTICS_PROBLEMS: Final = (400, 413, 429, 503, 507)
 """The error statuses of a route that queries the tables."""
 TOTALS_METHOD: Final = "analytics.totals"
@@ -36,7 +34,7 @@ _TOTALS_EXTRA_S: Final = 15.0
 class AnalyticsQueryService(BackgroundService):
     """The base class of the background service that runs analytics queries."""
 
-    async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
+    async def run_query[A](self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query as the current caller.
 
         Raises the query's own errors, `Forbidden`, `Overloaded`, `TooLarge` or `Unavailable`.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
-from typing import Annotated, Final, Generic, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from node.api.call import Call
 from node.caller import ANY_EPOCH, acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
-from node.cluster.rpc.queries import A, Query
+from node.cluster.rpc.queries import Query
 from node.errors import NotFound, NotLeader, OutcomeUnknown, Overloaded, Unavailable
 from node.json_fields import Doc, OmitIfEmpty
 
@@ -24,7 +24,7 @@ UnavailablePartitions = Annotated[
 ]
 
 
-class PartitionResults(NamedTuple, Generic[A]):
+class PartitionResults[A](NamedTuple):
     """The result of each partition that responded, with `default` first, and the reason for each other one."""
 
     found: dict[str, A]
@@ -38,7 +38,9 @@ class PartitionResults(NamedTuple, Generic[A]):
         return self.found
 
 
-async def query_partitions(call: Call, query: Query[A], *, tenant: str | None = None) -> PartitionResults[A]:
+async def query_partitions[A](
+    call: Call, query: Query[A], *, tenant: str | None = None
+) -> PartitionResults[A]:
     """Run a query as the caller in every partition, or only in that of `tenant`.
 
     The results leave the partitions' regions, so use this only for totals and names, never for a tenant's values.
@@ -56,13 +58,13 @@ async def query_partitions(call: Call, query: Query[A], *, tenant: str | None = 
     return results
 
 
-async def query_partition(call: Call, name: str, query: Query[A]) -> A:
+async def query_partition[A](call: Call, name: str, query: Query[A]) -> A:
     """Run a query on one partition's leader. Use this inside `gather_partitions`."""
     calls = call.node.partitions.default_context().partition_calls
     return await calls.query(name, query, timeout_s=RESPONSE_S)
 
 
-async def gather_partitions(
+async def gather_partitions[A](
     call: Call, names: Collection[str], fetch: Callable[[str], Awaitable[A]]
 ) -> PartitionResults[A]:
     """Run `fetch` for several partitions at once, as a caller whom each of them serves."""

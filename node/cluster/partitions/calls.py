@@ -21,7 +21,6 @@ from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partiti
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
 from node.cluster.rpc.queries import (
-    A,
     Query,
     RequestType,
     group_by_method,
@@ -83,7 +82,7 @@ class PartitionCalls:
         relay = random.choice(relays)  # noqa: S311 - spreads retries over the nodes
         return await default.calls.call(relay, RELAY, request, timeout_s=timeout_s + _RELAY_EXTRA_S)
 
-    async def query(self, partition: str, query: Query[A], *, timeout_s: float) -> A:
+    async def query[A](self, partition: str, query: Query[A], *, timeout_s: float) -> A:
         """Run a query on a partition's leader. Raises its error, `NotFound` or `Unavailable`."""
         try:
             payload = wire.encode(to_wire_form(query))

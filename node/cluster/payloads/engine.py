@@ -23,7 +23,7 @@ from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.value_crypto import ValueCrypto, callers_tenant
 from node.cluster.payloads.value_transform import ValueTransform
 from node.cluster.rpc.forwarding import ClusterEngine
-from node.cluster.rpc.queries import A, Mutation, Query, once_key_of, response_type_of
+from node.cluster.rpc.queries import Mutation, Query, once_key_of, response_type_of
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.idempotency import digest_by_name
 from node.coordinator.operations import ForkOperation
@@ -100,7 +100,7 @@ class PayloadEngine(ClusterEngine):
         self._key_expressions: dict[bytes | str, tuple[str, ...]] = {}
         """The key expressions that the leader has requested, by workflow."""
 
-    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader[A](self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Run a query or mutation on the leader. See `LeaderCaller`.
 
         The field types of the request and the response determine which values are encrypted, offloaded and inlined.
@@ -540,7 +540,7 @@ class PayloadEngine(ClusterEngine):
             value = await offload_if_large(size, partial(encryptor.encrypt, value))
         return await self._offload(value, tenant) if len(value) > VALUE_INLINE_MAX else value
 
-    async def _fork(self, request: Query[A] | Mutation[A], fork: ForkOperation, tenant: str) -> A:
+    async def _fork[A](self, request: Query[A] | Mutation[A], fork: ForkOperation, tenant: str) -> A:
         """Prepare and send a fork like a start. If its inputs are encrypted, the leader requests the policy keys."""
         inputs, results = fork.inputs, fork.results
         if ENCODED_MASK in (inputs or b""):
@@ -735,7 +735,7 @@ def _with_slot(request: StartRequest, encryptor: TenantEncryptor | None) -> Star
     return msgspec.structs.replace(request, slot=encryptor.hash_text("key", request.slot))
 
 
-def _with_fork(request: Query[A] | Mutation[A], fork: ForkOperation) -> Query[A] | Mutation[A]:
+def _with_fork[A](request: Query[A] | Mutation[A], fork: ForkOperation) -> Query[A] | Mutation[A]:
     return msgspec.structs.replace(request, operation=fork)
 
 

@@ -33,7 +33,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from node.cluster.payloads import wire
 from node.cluster.payloads.outbox import ResultOutbox, remove_files
@@ -65,7 +65,6 @@ from node.worker.supervision.runner_user import RunnerUser
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _MANIFEST_BYTES_MAX: Final = 16 * 1024
 _PENALTY_S: Final = 60.0
@@ -799,7 +798,7 @@ class PayloadService:
         except (NotLeader, OutcomeUnknown) as error:
             raise Unavailable(error.message) from error
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _in_thread[T](self, work: Callable[..., T], *arguments: Any) -> T:
         if self._closed:
             raise Unavailable("this node is stopping")
         return await self._loop.run_in_executor(self._threads, work, *arguments)

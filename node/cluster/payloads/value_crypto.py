@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import compress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -48,8 +48,6 @@ from node.values.encrypted_format import (
 )
 from node.values.encryption import DecryptionFailed, Encryptor, TenantEncryptor
 from node.values.policy_keys import KEY_DIGEST
-
-T = TypeVar("T")
 
 _WITH_TEXTS: Final = (str, Struct, list, dict)  # building a union per field would cost more than the check
 
@@ -138,11 +136,11 @@ class ValueCrypto:
         """Decrypt or mask encoded values for the caller. Raises `KeyMissing` or `Unavailable`."""
         return (await self.answer(None, values, tenant))[1]
 
-    async def texts(self, found: T, tenant: str | None = None) -> T:
+    async def texts[T](self, found: T, tenant: str | None = None) -> T:
         """Decrypt or mask the encrypted texts in a struct, list or dict for the caller."""
         return (await self.answer(found, (), tenant))[0]
 
-    async def answer(
+    async def answer[T](
         self,
         found: T,
         values: Sequence[bytes],
@@ -220,7 +218,7 @@ class ValueCrypto:
         except DecryptionFailed as error:
             raise Unavailable(f"a value cannot be decrypted: {error}") from None
 
-    async def _decrypt_texts(self, found: T, tenant: str) -> tuple[T, set[KeyScope]]:
+    async def _decrypt_texts[T](self, found: T, tenant: str) -> tuple[T, set[KeyScope]]:
         """Decrypt the texts that use the tenant's data keys, and also return the locks of classified texts."""
         encrypted: list[str] = []
 

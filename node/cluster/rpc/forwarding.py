@@ -79,7 +79,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -89,7 +89,6 @@ from node.cluster.read_context import allows_local_reads, current_regional_reque
 from node.cluster.rpc import wire
 from node.cluster.rpc.queries import (
     COMMAND,
-    A,
     Mutation,
     Query,
     execute_if_served,
@@ -114,8 +113,6 @@ from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable, WrongPartition
 from node.feature_levels import GRAPHQL_LEVEL
 from thaiyyal._backoff import backoff_s
-
-T = TypeVar("T")
 
 _RETRYABLE: Final = (NotLeader, Unavailable, OutcomeUnknown)
 """The errors after which a request is retried at the current leader."""
@@ -271,7 +268,7 @@ class ClusterEngine:
                 self._moved_total += 1
                 moved.reschedule(now)
 
-    async def _attempt(self, target: _Target, work: Awaitable[T]) -> T:
+    async def _attempt[T](self, target: _Target, work: Awaitable[T]) -> T:
         """Await `work`. If another leader becomes known first, cancel it and raise `OutcomeUnknown`."""
         if self.watch.vicinity is not None and current_regional_request.get() is not None:
             work = self.watch.vicinity.unless_cut_off(work)
@@ -331,7 +328,7 @@ class ClusterEngine:
             raise error
         await tries.failed(error, target)
 
-    async def _read(self, query: Query[A], decode: Callable[[bytes], A]) -> A:
+    async def _read[A](self, query: Query[A], decode: Callable[[bytes], A]) -> A:
         self._check_capacity()
         if is_in_batch(self._read_many) and (
             answer := await read_in_batch(query.method, wire.encode(to_wire_form(query)))
@@ -382,7 +379,7 @@ class ClusterEngine:
 
     # ---- queries and mutations -----------------------------------------------------------------------------
 
-    async def call_leader(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def call_leader[A](self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Run a query or mutation on the leader. See `LeaderCaller`."""
         read = response_decoder(type(request))
         if isinstance(request, Mutation):
@@ -555,7 +552,7 @@ class ClusterEngine:
 
         return wire.decode_view(await self._await_read(self._forward(wire.GET, payload, tries)))
 
-    async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
+    async def together[T](self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
         """See `Engine`. If the leader runs an older release, the reads are sent individually."""
         return await run_batched(works, self._read_many if self._level() >= GRAPHQL_LEVEL else None)
 

@@ -32,7 +32,6 @@ from typing import (
     Final,
     Literal,
     Protocol,
-    TypeVar,
     get_args,
     get_type_hints,
 )
@@ -46,7 +45,6 @@ from node.identity.node_roles import rule_of
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-A = TypeVar("A")
 
 COMMAND: Final = "engine.command"
 
@@ -126,7 +124,7 @@ def with_key[R: Struct](request: R) -> R:
 class LeaderCaller(Protocol):
     """A callable that sends a query or mutation to the leader. Every node has one."""
 
-    async def __call__(self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
+    async def __call__[A](self, request: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """Return the leader's response. Raises its error, `Unavailable`, or for a mutation `OutcomeUnknown`.
 
         With `stale`, a query runs immediately on this node's replica, if there is one. `Engine.freshness` gives its

@@ -12,12 +12,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from node.caller import Caller, current_caller
 from node.errors import ThaiyyalError
-
-T = TypeVar("T")
 
 BatchedRead = tuple[str, bytes]
 """An RPC method of the leader, and the encoded request."""
@@ -91,7 +89,7 @@ class _ReadBatcher:
         self._changed.set()
         return result
 
-    async def run(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
+    async def run[T](self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
         before = _current_batcher.set(self)
         self._turns.extend(partial(self._begin, work) for work in works)
         try:

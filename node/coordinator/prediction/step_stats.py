@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -25,7 +25,6 @@ HALF_LIFE: Final = 100
 SHARES: Final = (0.0, 0.01, 0.05, 0.1, 0.25, 0.5, 0.75, 0.8, 0.9, 0.95, 0.98, 0.99, 1.0)
 
 Basis = Literal["size", "step", "type"]
-_Statistic = TypeVar("_Statistic")
 
 
 class AttemptSample(NamedTuple):
@@ -89,13 +88,13 @@ class StepStatistics(Struct, frozen=True, array_like=True):
         """Return the most specific failure rate per attempt, or None if there is too little data."""
         return self._first(step, type, bytes_in, lambda seen: seen.failure)
 
-    def _first(
+    def _first[Statistic](
         self,
         step: str,
         type: str,
         bytes_in: int | None,
-        select: Callable[[AttemptGroupStats], _Statistic | None],
-    ) -> _Statistic | None:
+        select: Callable[[AttemptGroupStats], Statistic | None],
+    ) -> Statistic | None:
         of_size = None if bytes_in is None else self.by_size.get(step, {}).get(size_class(bytes_in))
         for stats in (of_size, self.by_step.get(step), self.by_type.get(type)):
             if stats is not None and (found := select(stats)) is not None:

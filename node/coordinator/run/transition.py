@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 from node.caller import LoggedCaller
 from node.coordinator.run.recordings.recorded_events import LATER, LookupKind, RecordedEvent
@@ -31,9 +31,6 @@ from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
 from node.coordinator.state.state import State, StoredDefinition
 from node.language.messages import StepError
 from node.values.references import REFERENCE_MARKER
-
-A = TypeVar("A")
-More = TypeVarTuple("More")
 
 _GOLDEN: Final = 0.6180339887498949
 
@@ -129,7 +126,7 @@ class Transition(ApplyContext, ABC):
         if by is not LATER and x.recording:
             self.recorder.record_cause(x, by)
 
-    def read_external(
+    def read_external[*More, A](
         self,
         kind: LookupKind,
         lookup: Callable[[Transition, Execution, Scope, Attempt, *More], A],

@@ -10,7 +10,7 @@ the points that it needs in its `extension.py`, and the core calls every impleme
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 
 class Extension:
@@ -24,9 +24,6 @@ class Extension:
     """Whether the point always has exactly one implementation. If no feature provides it, the point's class does."""
 
 
-E = TypeVar("E", bound=Extension)
-
-
 class Extensions(dict[Any, Any]):
     """Maps each extension point to its implementations, in the order in which they were given.
 
@@ -36,18 +33,18 @@ class Extensions(dict[Any, Any]):
     def __init__(self, extensions: Iterable[Extension] = ()) -> None:
         super().__init__({Extension: tuple(extensions)})
 
-    def __missing__(self, point: type[E]) -> tuple[E, ...]:
+    def __missing__[E: Extension](self, point: type[E]) -> tuple[E, ...]:
         found = tuple(each for each in self[Extension] if isinstance(each, point))
         if point.is_exclusive and not found:
             found = (point(),)
         self[point] = found
         return found
 
-    def only(self, point: type[E]) -> E:
+    def only[E: Extension](self, point: type[E]) -> E:
         """Return the implementation of an exclusive point. Raises `ValueError` if several features provide one."""
         [found] = self[point]
         return found
 
     if TYPE_CHECKING:  # mypy would reject an abstract class as a `type[E]`.
 
-        def __getitem__(self, point: Callable[[], E]) -> tuple[E, ...]: ...
+        def __getitem__[E: Extension](self, point: Callable[[], E]) -> tuple[E, ...]: ...

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Sequence, ValuesView
 from operator import attrgetter
 from sys import intern
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, cast, get_args
 
 import msgspec
 from msgspec import Struct
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from node.coordinator.state.resources.packages import PackageCatalog
     from node.language.packages.descriptions import PackageDescription
 
-K = TypeVar("K")
-R = TypeVar("R")
 
 Home = Literal["cluster", "tenant", "slice"]
 Columns = tuple[Any, ...]
@@ -43,7 +41,7 @@ SLICES: Final = 16
 """The number of rows over which a counter is spread, if executions of any slice update it."""
 
 
-class Rows(dict[K, R]):
+class Rows[K, R](dict[K, R]):
     """The rows of a table by key. `changed`: the keys that the store has not written yet."""
 
     __slots__ = ("changed",)
@@ -126,7 +124,7 @@ class Rows(dict[K, R]):
         """Raise `AssertionError` if the table is inconsistent."""
 
 
-class PackedRows(Rows[K, R]):
+class PackedRows[K, R](Rows[K, R]):
     """Rows that are held as msgpack and decoded on each access, which takes a fifth of the memory.
 
     Use this for large tables in which few rows are in use.
@@ -166,7 +164,7 @@ class PackedRows(Rows[K, R]):
         super().load((key, cast(R, encode(row))) for key, row in rows)
 
 
-class VersionedRows(Rows[K, R]):
+class VersionedRows[K, R](Rows[K, R]):
     """Rows that compute their own version for change requests."""
 
     __slots__ = ()
@@ -180,7 +178,7 @@ SqlReader = Callable[..., list[Any]]
 """Runs a query with the given parameters, and returns all its rows."""
 
 
-class OnDiskRows(Rows[K, R]):
+class OnDiskRows[K, R](Rows[K, R]):
     """Rows that are too many for memory, and are read from `live.db` on demand. The mapping itself stays empty.
 
     Their `Table` must override `take` and `load`.
@@ -295,7 +293,7 @@ class SqliteTable:
         self.has_blob = named[-1] == "row"
 
 
-class Table[T: "Rows[Any, Any]"](SqliteTable):
+class Table[T: Rows[Any, Any]](SqliteTable):
     """A replicated table of rows by key.
 
     A column named `row` holds the whole row as msgpack. Otherwise, the columns after the key are the row's fields.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from node.analytics_query import AnalyticsQuery, AnalyticsResult, TenantScope
 from node.api.shared.analytics import AnalyticsQueryService
@@ -19,8 +19,6 @@ from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.slos.monitor import SloMonitor
 from node.features.analytics.step import AnalyticsStepHandler
 from node.features.analytics.tenant_transfer import TenantTransfer
-
-A = TypeVar("A")
 
 
 class AnalyticsService(AnalyticsQueryService):
@@ -36,7 +34,7 @@ class AnalyticsService(AnalyticsQueryService):
         if node.coordinator is not None and ingestion is not None and replicator is not None:
             self._transfer = TenantTransfer(node, self.logs, node.coordinator, ingestion, replicator)
 
-    async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
+    async def run_query[A](self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query on this node or on another voter."""
         return await self.tables.run_query(query, scope)
 

@@ -15,7 +15,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -37,7 +37,6 @@ from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 INGEST_EVERY_S: Final = 10.0
 """How long ended executions are batched before ingestion, unless a query needs them sooner.
@@ -184,7 +183,7 @@ class IngestionManager:
                 self.ingested_total += done.value.executions
                 await self._rescan_if_requested(done)
 
-    async def run_job(self, job: IngesterJob[T]) -> T:
+    async def run_job[T](self, job: IngesterJob[T]) -> T:
         """Run a job in the ingester and return its result. Raises ThaiyyalError or sqlite3.Error."""
         async with self._job_lock:
             done = await self._run_job(job)
@@ -197,7 +196,7 @@ class IngestionManager:
             await self._run_job(jobs.RecordRecovery(has_looked=True))
             self._request_ingest()
 
-    async def _run_job(self, job: IngesterJob[T]) -> IngesterResult[T]:
+    async def _run_job[T](self, job: IngesterJob[T]) -> IngesterResult[T]:
         settings = self._coordinator.settings
         context = IngesterContext(
             self._cluster_id,
@@ -282,7 +281,7 @@ class IngestionManager:
         finally:
             self._reader_start_times.remove(started_at)
 
-    async def read(self, read_catalog: Callable[[PartCatalog], T]) -> T:
+    async def read[T](self, read_catalog: Callable[[PartCatalog], T]) -> T:
         """Call a function with the catalog in a thread, and return its result. Raises Unavailable."""
 
         def read() -> T:

@@ -8,7 +8,7 @@ import math
 import random
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw, Struct
@@ -40,8 +40,6 @@ from node.features.analytics.query_executor import (
     read_without_tables,
 )
 from node.features.analytics.store.parts import FOLDER
-
-A = TypeVar("A")
 
 QUERY_METHOD: Final = "analytics.ask"
 STATUSES_METHOD: Final = "analytics.statuses"
@@ -96,7 +94,7 @@ class AnalyticsQueryRouter:
             node.calls.serve(TOTALS_METHOD, self._on_totals)
             node.calls.serve(STATUSES_METHOD, self._on_statuses)
 
-    async def run_query(
+    async def run_query[A](
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
     ) -> AnalyticsResult[A]:
         """Run a query as the current caller. If `at` is given, only that voter is used.
@@ -107,7 +105,7 @@ class AnalyticsQueryRouter:
         await rest.aclose()
         return response
 
-    async def run_query_with_file(
+    async def run_query_with_file[A](
         self, query: AnalyticsQuery[A], scope: TenantScope, *, at: str = ""
     ) -> tuple[AnalyticsResult[A], AsyncGenerator[bytes]]:
         """Run a query like `run_query`, and also return a stream of its `OUTPUT_FILE`.
@@ -149,7 +147,7 @@ class AnalyticsQueryRouter:
                 )
         raise failure
 
-    async def run_local_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
+    async def run_local_query[A](self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
         """Run a query for this voter's own background work on its local tables, even if they are incomplete."""
         if self._executor is None:
             raise Unavailable("this node has no history")

@@ -58,7 +58,8 @@ def suspension_commands(state: State, *, keep_tokens: bool, survivor: str = "") 
     member = state.membership.members.get(survivor)
     if member is not None and member.level < LEVEL_0_24:  # It last ran an earlier release.
         fields = {name: getattr(member, name) for name in c.MemberUp.__struct_fields__}
-        commands.append(c.MemberUp(**fields | {"level": LEVEL_0_24}))
+        fields["level"] = LEVEL_0_24
+        commands.append(c.MemberUp(**fields))
     if state.level < LEVEL_0_24:
         commands.append(c.RaiseLevel(LEVEL_0_24))
     return [*commands, PauseAfterRestore(), *([] if keep_tokens else [SuspendAccess()])]

@@ -120,7 +120,6 @@ class _SocketSession:
                     await self._handle_message(await self._receive(), tasks)
         except* _CloseSocket as closings:
             first = closings.exceptions[0]
-        # This is outside `except*`, where early Python 3.11 wraps a cancellation in a group, making it an error.
         assert isinstance(first, _CloseSocket)
         reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
         with contextlib.suppress(TimeoutError, ConnectionError):

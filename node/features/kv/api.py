@@ -25,7 +25,7 @@ from node.api.responses.render import value_json
 from node.api.router import Route
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
-from node.cluster.rpc.queries import A, Query
+from node.cluster.rpc.queries import Query
 from node.errors import NotLeader
 from node.features.kv.classification import ClassNames, SubjectNames, classes_of, new_key_row
 from node.features.kv.queries import (
@@ -73,7 +73,7 @@ async def get_value(call: Call, *, consistency: Consistency = "strong") -> Respo
     return await _read(call, GetKv(call.caller.tenant, call.parameters["key"]), consistency)
 
 
-async def _read(call: Call, leader_query: Query[A], consistency: Consistency) -> Response[A]:
+async def _read[A](call: Call, leader_query: Query[A], consistency: Consistency) -> Response[A]:
     """Run a query. Return its result, and headers with its age if the caller allowed a `stale` read."""
     if consistency == "stale":
         with contextlib.suppress(NotLeader):  # the leader must audit each read of a classified value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -42,18 +43,16 @@ def _merge[T](lists: Iterable[list[T]], key: Callable[[T], Hashable], add: Calla
 
 def _add_queues(first: QueueView, other: QueueView) -> QueueView:
     since = [each.waiting_since for each in (first, other) if each.waiting_since is not None]
-    return QueueViewInRegions(
-        **asdict(first)
-        | {
-            "waiting": first.waiting + other.waiting,
-            "workers": max(first.workers, other.workers),
-            "slots": max(first.slots, other.slots),
-            "waiting_since": min(since, default=None),
-            "handed_out": first.handed_out + other.handed_out,
-            "unfit": first.unfit + other.unfit,
-            "by_region": dict(Counter(first.by_region) + Counter(other.by_region)),
-        }
-    )
+    totals: dict[str, Any] = {
+        "waiting": first.waiting + other.waiting,
+        "workers": max(first.workers, other.workers),
+        "slots": max(first.slots, other.slots),
+        "waiting_since": min(since, default=None),
+        "handed_out": first.handed_out + other.handed_out,
+        "unfit": first.unfit + other.unfit,
+        "by_region": dict(Counter(first.by_region) + Counter(other.by_region)),
+    }
+    return QueueViewInRegions(**asdict(first) | totals)
 
 
 def _add_demands(first: QueueDemand, other: QueueDemand) -> QueueDemand:

@@ -10,7 +10,7 @@ changes the rules of the state machine.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -92,11 +92,7 @@ class Drill(Struct, array_like=True, frozen=True):
         return None if self.silent_at is None else self.silent_at + self.for_s
 
 
-K = TypeVar("K")
-R = TypeVar("R")
-
-
-class _CountedRows(Rows[K, R]):
+class _CountedRows[K, R](Rows[K, R]):
     """Rows that count their changes in this process, so that the leader can detect them cheaply."""
 
     __slots__ = ("changes",)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from node import clocks
 from node.authorization.audiences import STORE_AUDIENCE
@@ -16,8 +16,6 @@ from node.features.secrets.locations import SecretLocation
 from node.features.secrets.store import SecretLease, SecretStoreReader, StoreOutage, StoreUnknown
 from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
 from node.worker.broker.secret_stores import CommandStore, FileStore, SecretStoreConfig
-
-T = TypeVar("T")
 
 reads_max: Final = 8
 """The maximum number of concurrent reads from one store. Further reads wait."""
@@ -154,7 +152,7 @@ class SecretFetcher:
             )
         return self._stores[name]
 
-    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work, name="secret store")
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import SecretLocation
@@ -15,7 +15,6 @@ from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger("thaiyyal.secrets")
 
-T = TypeVar("T")
 
 PAUSE_S: Final = 0.25
 pause_s_max: Final = 5.0
@@ -43,7 +42,7 @@ class StoreOutageTracker:
         outage = self._find(tenant, location)
         return "" if outage is None else outage.text
 
-    async def read_with_retry(
+    async def read_with_retry[T](
         self,
         tenant: str,
         location: SecretLocation,
@@ -68,7 +67,7 @@ class StoreOutageTracker:
     def _find(self, tenant: str, location: SecretLocation) -> _Outage | None:
         return self._known.get((location.store,)) or self._known.get((location.store, tenant, location.path))
 
-    async def _try(self, tenant: str, location: SecretLocation, read: Callable[[], Awaitable[T]]) -> T:
+    async def _try[T](self, tenant: str, location: SecretLocation, read: Callable[[], Awaitable[T]]) -> T:
         store_key, path_key = (location.store,), (location.store, tenant, location.path)
         try:
             found = await read()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -28,8 +28,6 @@ Key = tuple[str, str]
 """(tenant, name)"""
 Period = tuple[float, float]
 """The Unix times (since, until]."""
-K = TypeVar("K", bound=tuple[Any, ...])
-R = TypeVar("R")
 
 
 class Schedule(Struct, array_like=True, frozen=True, gc=False):
@@ -213,7 +211,7 @@ class ScheduleProgressRows(PackedRows[Key, ScheduleProgress]):
                 self[key] = replace(progress, rules="")
 
 
-class PerScheduleRows(Rows[K, R]):
+class PerScheduleRows[K: tuple[Any, ...], R](Rows[K, R]):
     """Rows with the key (tenant, schedule name, subkey), indexed by schedule."""
 
     __slots__ = ("_by_schedule",)

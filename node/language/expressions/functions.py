@@ -85,7 +85,7 @@ def to_numbers(items: Sequence[Value]) -> list[float] | None:
 
 
 def _add_up(found: list[float]) -> float:
-    # Left to right: math.fsum and, from Python 3.12 on, sum() would round differently.
+    # Left to right: math.fsum and sum() would round differently.
     total = 0.0
     for number in found:
         total += number

@@ -86,11 +86,12 @@ class _Merger:
         if path and path[-1] in _LAYOUT_KEYS and len(path) == (3 if top == _NOTES else 1):
             return ours
         if top == _NOTES and len(path) == 1:
-            lists = [[] if side is ABSENT else side for side in (base, ours, theirs)]
+            lists: list[Any] = [[] if side is ABSENT else side for side in (base, ours, theirs)]
             if all(map(has_ids, lists)):
                 return list(self._notes(*({note["id"]: note for note in side} for side in lists))) or ABSENT
         is_group = top == _PINNED and len(path) < 3  # a missing group of pinned samples counts as empty
-        one, other = ({} if is_group and side is ABSENT else side for side in (ours, theirs))
+        sides: list[Any] = [{} if is_group and side is ABSENT else side for side in (ours, theirs)]
+        one, other = sides
         if type(one) is dict and type(other) is dict and (top != _PINNED or is_group):
             fields = self.fields(step, path, base if type(base) is dict else {}, one, other)
             return ABSENT if is_group and not fields else fields

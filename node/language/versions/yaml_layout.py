@@ -61,6 +61,8 @@ def find_comments_and_anchors(text: str) -> set[str]:
     found, end = set(), 0
     with suppress(yaml.YAMLError):  # JSON with tabs fails to scan, but has no comments or anchors
         for token in yaml.scan(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
+            assert token.start_mark is not None
+            assert token.end_mark is not None
             found.update(re.findall(r"#.*\S", text[end : token.start_mark.index]))
             end = max(end, token.end_mark.index)
             if isinstance(token, yaml.AnchorToken):

@@ -5,33 +5,44 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 import msgspec
 
 from node import clocks
 from node.errors import ThaiyyalError
-from node.worker.broker.access_broker import AccessSession, StepRefused, is_retryable_broker_error
+from node.worker.broker.access_broker import (
+    AccessBroker,
+    AccessSession,
+    StepRefused,
+    is_retryable_broker_error,
+)
 from node.worker.connections.authorizer import EgressAuthorizer
 from node.worker.hosts.connection_handle import ConnectionHandle
-from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+from node.worker.hosts.interfaces import ConnectionProvider, DecryptedConnection, HostFailed
 from node.worker.hosts.leak_detector import SecretLeakDetector
 from node.worker.hosts.output_filter import HostOutputFilter
+from node.worker.settings import WorkerSettings
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire
 
-if TYPE_CHECKING:
-    from node.worker.hosts.manager import HostManager
-
 _ADDRESS_REQUESTS_MAX: Final = 1024  # pending requests per process
 _CHECK_INTERVAL_S: Final = 1.0
+
+
+class ConnectionOwner(Protocol):
+    """The parts of `HostManager` that a table uses."""
+
+    settings: WorkerSettings
+    access_broker: AccessBroker
+    connections: ConnectionProvider
 
 
 class ConnectionTable:
     """The connections of one process. It closes those that are outdated or have been idle for `host_idle_s`."""
 
     def __init__(
-        self, owner: HostManager, send_frame: Callable[[int, int, bytes], None], *, is_sandboxed: bool
+        self, owner: ConnectionOwner, send_frame: Callable[[int, int, bytes], None], *, is_sandboxed: bool
     ) -> None:
         self.leak_detector: Final = SecretLeakDetector()
         self._owner = owner

@@ -11,13 +11,12 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextvars import Context
-from typing import Any, TypeVar
+from typing import Any
 
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt
 from node.worker.runtime.zombie_reaper import exit_if_forked
 
-_T = TypeVar("_T")
 _starting = threading.Lock()
 
 
@@ -34,12 +33,12 @@ def run_loop(loop: asyncio.AbstractEventLoop) -> None:
 class StepThreads(ThreadPoolExecutor):
     """The threads of `asyncio.to_thread`. An attempt gets only a share of them, in case its calls hang."""
 
-    def submit(self, function: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+    def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         attempt, submit = current_attempt.get(None), super().submit
         if not isinstance(attempt, RunningAttempt) or not attempt.kind.python_steps or attempt.is_over:
             return submit(function, *args, **kwargs)
 
-        async def run() -> _T:
+        async def run() -> T:
             async with attempt.free_threads:
                 attempt.threads.add(call := submit(function, *args, **kwargs))
                 call.add_done_callback(attempt.threads.discard)
@@ -55,9 +54,9 @@ class BackgroundLoop:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.new_event_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
 
-    def wait(self, coroutine: Coroutine[Any, Any, _T]) -> _T:
+    def wait[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of the current attempt, and block until it has ended, even if it is cancelled."""
-        attempt, done = current_attempt.get(), Future[_T]()
+        attempt, done = current_attempt.get(), Future[T]()
         assert isinstance(attempt, RunningAttempt)
 
         async def run() -> None:

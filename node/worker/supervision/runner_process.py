@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections import OrderedDict
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -16,13 +16,11 @@ from node.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.helper_process import module_command
 from node.language.packages.descriptions import PackageDescription
 from node.values.encryption import TenantKeys
+from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.messages import FromRunner, RunnerSettings, ToConnection, ToForget, ToPlan
 from node.worker.shared_page import PAGE_BYTES, SharedPage, create_page
 from node.worker.supervision.child_process import ChildProcess, LaunchSpec, StartedChild, start_child
 from thaiyyal.host import wire
-
-if TYPE_CHECKING:
-    from node.worker.hosts.connection_table import ConnectionTable
 
 _decoder: Final = msgspec.msgpack.Decoder(FromRunner)
 

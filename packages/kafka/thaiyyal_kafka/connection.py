@@ -84,7 +84,8 @@ class Kafka(_Broker):
         self._senders: dict[bool, Sender] = {}
         self._fetchers: list[Fetcher] = []
         self._errors: list[KafkaError] = []
-        self._admin = AdminClient(self._settings() | {"error_cb": self._errors.append})
+        settings: dict[str, Any] = {**self._settings(), "error_cb": self._errors.append}
+        self._admin = AdminClient(settings)
         try:
             self.cluster = _short((await self._cluster()).cluster_id)
         except BaseException:

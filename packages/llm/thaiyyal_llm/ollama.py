@@ -21,7 +21,7 @@ def native_request(request: Json) -> tuple[str, Json]:
     if "messages" not in request:
         return "api/embed", {"model": request["model"], "input": request["input"], "truncate": False}
     # The OpenAI-compatible endpoint uses these two defaults instead of those of the model.
-    options = {"temperature": 1, "top_p": 1} | {
+    options: dict[str, Any] = {"temperature": 1, "top_p": 1} | {
         name: value for name, value in request.items() if value is not None
     }
     body = {"model": options.pop("model"), "messages": [_message(each) for each in options.pop("messages")]}

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from imapclient import IMAPClient
 
@@ -29,8 +29,6 @@ sessions_max: Final = 4  # Further steps wait. Servers allow about ten sessions 
 _BUSY: Final = re.compile(
     r"(?i)\[(UNAVAILABLE|LIMIT|INUSE)\]|too many simultaneous|exceeded (command or )?bandwidth"
 )
-
-_T = TypeVar("_T")
 
 
 class Mail(Content):
@@ -115,7 +113,7 @@ class Session:
         self._thread = ThreadPoolExecutor(1, "imap")
         self.client: Any = None
 
-    async def run(self, work: Callable[..., _T], *arguments: Any) -> _T:
+    async def run[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Run `work` in the session's thread.
 
         Raises Unanswered if the session is lost, and StepFailed with the code `refused` if the server rejects a

@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import asyncssh
 
@@ -18,8 +18,6 @@ commands_max: Final = (
     6  # Further commands wait. OpenSSH allows 10 sessions, including SFTP and sessions that are closing.
 )
 transfers_max: Final = 8  # Further transfers wait.
-
-_T = TypeVar("_T")
 
 
 class Ssh(Connection):
@@ -84,7 +82,7 @@ class Ssh(Connection):
             self._sftp = sftp
             return sftp
 
-    async def begin(self, session: Callable[[], Awaitable[_T]]) -> _T:
+    async def begin[T](self, session: Callable[[], Awaitable[T]]) -> T:
         """Open a session, and retry while the server has no free slot.
 
         A server may allow fewer sessions than usual, and OpenSSH frees closed sessions after a short delay.

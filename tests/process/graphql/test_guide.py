@@ -26,7 +26,7 @@ def is_like(found: Any, shown: Any) -> bool:
     if isinstance(shown, dict):
         return list(found) == list(shown) and all(is_like(found[name], shown[name]) for name in shown)
     if isinstance(shown, list):
-        return len(found) == len(shown) and all(map(is_like, found, shown, strict=False))
+        return len(found) == len(shown) and all(map(is_like, found, shown, strict=True))
     return isinstance(found, str) if shown == "…" else found == shown
 
 

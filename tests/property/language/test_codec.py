@@ -64,7 +64,7 @@ def alike(left: Any, right: Any) -> bool:
     if isinstance(left, float):
         return left.hex() == right.hex()
     if isinstance(left, list):
-        return len(left) == len(right) and all(map(alike, left, right, strict=False))
+        return len(left) == len(right) and all(map(alike, left, right, strict=True))
     if isinstance(left, dict):
         return list(left) == list(right) and all(alike(left[key], right[key]) for key in left)
     if isinstance(left, MapSlice | SliceMap | StringSlice):

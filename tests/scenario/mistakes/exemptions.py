@@ -171,7 +171,7 @@ def _is_passed_on(mutant: Mutant, right: Any, found: Any, *, may_add: bool = Fal
     if type(right) is type(found) is list:
         if (is_name and old in right) or (may_add and old in found):  # A list of an object's keys is sorted.
             return sorted({*right, old}) == sorted({old, *found} - {new})
-        return len(right) == len(found) and all(map(same, right, found, strict=False))
+        return len(right) == len(found) and all(map(same, right, found, strict=True))
     if type(right) is type(found) is dict:
         if is_move:
             if not may_add and len(_values_of(old, right)) != len(_values_of(old, found)):

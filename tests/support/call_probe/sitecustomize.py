@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from cProfile import Profile
 from pathlib import Path
 
-_profiles: list[Profile] = []
+_profile = Profile()
 
 
 def calls_by_file(profiles: Iterable[Profile]) -> Counter[str]:
@@ -28,15 +28,10 @@ def calls_by_file(profiles: Iterable[Profile]) -> Counter[str]:
     return found
 
 
-def _profile_this_thread(*_: object) -> None:
-    _profiles.append(profile := Profile())
-    profile.enable()
-
-
 def _serve(listener: socket.socket) -> None:
     while True:
         with listener.accept()[0] as client:
-            client.sendall(json.dumps(calls_by_file(_profiles)).encode())
+            client.sendall(json.dumps(calls_by_file([_profile])).encode())
 
 
 def _start(kind: str) -> None:
@@ -44,9 +39,7 @@ def _start(kind: str) -> None:
     listener.bind(str(Path(__file__).with_name(f"{kind}-{os.getpid()}")))
     listener.listen()
     threading.Thread(target=_serve, args=(listener,), daemon=True).start()
-    if sys.version_info < (3, 12):  # Later versions profile all threads at once.
-        threading.setprofile(_profile_this_thread)
-    _profile_this_thread()
+    _profile.enable()  # It covers all threads.
 
 
 if __name__ == "sitecustomize":

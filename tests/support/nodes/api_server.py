@@ -15,7 +15,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 import aiohttp
@@ -31,8 +31,6 @@ from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Overloaded, ThaiyyalError
 from tests.support.nodes.embedded_node import PARTITION_VARIABLE, Tenant
 from thaiyyal._transport.credentials import credential_directories, credential_file_name
-
-T = TypeVar("T")
 
 HOLD = {"language": 2, "nodes": [{"id": "a", "type": "wait_signal", "data": {"name": "go"}}], "edges": []}
 """A workflow that waits until `Served.finish` sends its signal."""
@@ -68,7 +66,7 @@ class EngineSpy:
         """Canned responses, by the type of the query."""
         self._queries: list[Any] = []
 
-    def received(self, kind: type[T]) -> list[T]:
+    def received[T](self, kind: type[T]) -> list[T]:
         """Return the queries or commands of this type that the API has sent."""
         return [query for query in self._queries if isinstance(query, kind)]
 

@@ -18,14 +18,13 @@ from collections import Counter
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from node.features.audit.log.verification.export_verifier import read_authorities, verify
 from tests.support.nodes.cluster_process import Cluster
 from tests.waiting import eventually
 from thaiyyal.client import Client, ClientError, Execution, RetrySettings, Start, Unreachable
 
-T = TypeVar("T")
 PATIENT = RetrySettings(attempts_max=100, total_max_s=90.0, delay_max_s=0.5, rest_s=1.0)
 FINALS = frozenset({"execution_completed", "execution_failed", "execution_cancelled", "execution_terminated"})
 
@@ -87,7 +86,7 @@ class Load:
         self._thread.join()
         self._loop.close()
 
-    def _run(self, work: Coroutine[Any, Any, T], timeout_s: float = 600.0) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T], timeout_s: float = 600.0) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(timeout_s)
 
     async def _open(self) -> Client:

@@ -217,19 +217,12 @@ class _Dumper:
         try:
             return self._dump(python, _ANY, "")
         except ConversionError:
-            if type(python) is dict and type(plain) is dict and len(python) == len(plain):
-                return dict(
-                    zip(
-                        plain,
-                        map(self._exact_parts, python.values(), plain.values(), strict=False),
-                        strict=True,
-                    )
-                )
-            return (
-                list(map(self._exact_parts, python, plain, strict=False))
-                if type(python) is type(plain) is list
-                else plain
-            )
+            if type(python) is type(plain) is dict and len(python) == len(plain):
+                pairs = zip(python.values(), plain.items(), strict=True)
+                return {key: self._exact_parts(part, plain_part) for part, (key, plain_part) in pairs}
+            if type(python) is type(plain) is list and len(python) == len(plain):
+                return list(map(self._exact_parts, python, plain, strict=True))
+            return plain
 
     def _model(self, value: Any, path: str) -> Any:
         """Dump all fields of a Pydantic model in its input form."""

@@ -20,9 +20,8 @@ from thaiyyal.contract.type_hints import Json
 from thaiyyal.files import File
 
 _ENTRIES_MAX: Final = 2000
-_STANDARD: Final[dict[str, Any]] = TAGGED | {
-    kind.__name__: kind for kind in (*JSON_SCALARS, *ARRAYS, *MAPPINGS, bytes, File, Path, PurePath)
-}
+_UNTAGGED: Final[tuple[Any, ...]] = (*JSON_SCALARS, *ARRAYS, *MAPPINGS, bytes, File, Path, PurePath)
+_STANDARD: Final[dict[str, Any]] = TAGGED | {kind.__name__: kind for kind in _UNTAGGED}
 
 
 def describe(roots: Sequence[Shape]) -> list[Json]:

@@ -7,7 +7,7 @@ it needs its *turn*, which is one of the trigger's slots, and then waits for the
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from msgspec import Struct
 
@@ -17,9 +17,6 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows
-
-K = TypeVar("K")
-R = TypeVar("R")
 
 
 class TriggerStart(Struct, frozen=True):
@@ -62,7 +59,7 @@ class TriggerOwner(NamedTuple):
     how_to_take_over: str
 
 
-class TriggerRows(Rows[K, R]):
+class TriggerRows[K, R](Rows[K, R]):
     """A table whose rows start executions. Everything here is part of `apply`."""
 
     __slots__ = ()

@@ -9,7 +9,7 @@ See docs/internals/adr/0054-recordings.md.
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -44,9 +44,6 @@ from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.feature_levels import RECORDING_LEVEL
 from node.language.messages import SegmentResult
-
-A = TypeVar("A")
-
 
 PendingImage = tuple[Execution, int, int, bool, InheritedValues | None]
 """An image to take when the current command ends.
@@ -125,7 +122,9 @@ class Recorder:
             x.moves = x.told = 0
             self.images[x.number] = x, 0, 0, False, inherited
 
-    def record_lookup(self, kind: LookupKind, result: A, x: Execution, scope: Scope, attempt: Attempt) -> A:
+    def record_lookup[A](
+        self, kind: LookupKind, result: A, x: Execution, scope: Scope, attempt: Attempt
+    ) -> A:
         """Record the result of a lookup that the caller made itself, as a fast path for lookups that every step makes.
 
         The lookup must change nothing that a replay computes. Call this only if there is a result or `answers` is set.

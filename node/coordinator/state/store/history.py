@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from weakref import WeakSet
 
 from msgspec import Struct
@@ -36,8 +36,6 @@ from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, Ret
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.number_set import NumberSet
 from node.tenants import key_of, name_of
-
-T = TypeVar("T")
 
 _FORMAT: Final = 2  # format 1 had no gap and was always complete
 _FORMATS_READ: Final = (1, 2)
@@ -411,7 +409,7 @@ class HistoryStore:
             else:
                 self.recordings.add_imported(page, now=job.now)
 
-    def change(self, work: Callable[[HistoryStore], T]) -> T:
+    def change[T](self, work: Callable[[HistoryStore], T]) -> T:
         """Call a function of tenant_history.py in a transaction. Raises `sqlite3.Error`."""
         with self._changing_recordings():
             result = work(self)
@@ -460,7 +458,7 @@ class HistoryReader:
         """Close the file."""
         self._connection.close()
 
-    def query(self, read: Callable[..., T], *arguments: Any) -> T:
+    def query[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Call a function of tenant_history.py with the connection, in one read transaction."""
         self._connection.execute("BEGIN")
         try:

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import AuditRow
@@ -47,7 +47,6 @@ from node.number_set import NumberSet
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _BIG_BYTES: Final = 256 * 1024
 
@@ -55,7 +54,7 @@ _BIG_BYTES: Final = 256 * 1024
 class RunBlocking(Protocol):
     """Runs a function that blocks, off the event loop, one at a time, in order."""
 
-    def __call__(self, work: Callable[[], T], /) -> Awaitable[T]: ...
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]: ...
 
 
 class _Thread:
@@ -64,7 +63,7 @@ class _Thread:
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
 
-    def __call__(self, work: Callable[[], T], /) -> Awaitable[T]:
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]:
         return asyncio.get_running_loop().run_in_executor(self._executor, work)
 
     def close(self) -> None:
@@ -247,7 +246,7 @@ class Stores:
         """Iterate over the ended executions that may not be in `history.db` yet, newest last."""
         return iter(self._by_id.values())
 
-    async def read_history(self, query: Callable[[HistoryReader], T]) -> T:
+    async def read_history[T](self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query on history.db in its thread. Raises `Unavailable` if a new tenant's rows stay unwritten."""
         if self._readable_from > self._history.applied_index:
             await self._wait_readable()
@@ -277,7 +276,7 @@ class Stores:
                 "this node is still writing the history of a tenant that has moved; try again"
             ) from None
 
-    async def query_history(self, read: Callable[..., T], *arguments: Any) -> T:
+    async def query_history[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Run `HistoryReader.query` in the reader thread."""
         return await self.read_history(lambda reader: reader.query(read, *arguments))
 
@@ -291,7 +290,7 @@ class Stores:
         others = [id for id in ids if id not in tenants]
         return tenants | await self.query_history(tenant_history.tenants_of, others)
 
-    async def change_history(self, work: Callable[[HistoryStore], T]) -> T:
+    async def change_history[T](self, work: Callable[[HistoryStore], T]) -> T:
         """Run `HistoryStore.change` in the writer thread, between two flushes."""
         return await self._write(lambda: self._exclusively(lambda: self._history.change(work)))
 
@@ -417,7 +416,7 @@ class Stores:
         """Permanently treat the history as complete."""
         await self._write(lambda: self._exclusively(self._history.close_gap))
 
-    def _exclusively(self, work: Callable[[], T]) -> T:
+    def _exclusively[T](self, work: Callable[[], T]) -> T:
         with self._write_lock:
             return work()
 

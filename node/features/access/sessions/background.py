@@ -11,7 +11,7 @@ import hashlib
 import secrets
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Self, TypeVar, cast
+from typing import Any, Final, Self, cast
 
 from node import clocks
 from node.api.auth.authentication import SESSION_PREFIX, Unauthenticated
@@ -33,8 +33,6 @@ from node.features.access.sessions.queries import (
 )
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession, ConsoleSessions
 from node.features.access.sessions.state import EndSession as EndSessionCommand
-
-T = TypeVar("T")
 
 CACHE_S: Final = 5.0
 _CACHED_MAX: Final = 10_000
@@ -138,7 +136,7 @@ class SessionService(BackgroundService):
         """Return whether the leader may run a release without sessions. Level 1 means that the level is not known."""
         return UNANNOUNCED_LEVEL < self._level() < LEVEL_0_23
 
-    async def _lookup(self, query: Query[T], *, is_limited: bool = False) -> T:
+    async def _lookup[T](self, query: Query[T], *, is_limited: bool = False) -> T:
         key, now = (query, allows_local_reads()), clocks.elapsed()
         cached = self._cached.get(key)
         if cached is not None and cached[1] > now:

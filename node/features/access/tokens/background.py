@@ -18,7 +18,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import msgspec
 from msgspec import Struct
@@ -54,8 +54,6 @@ from node.errors import (
 from node.features.access.tokens.leader import AccessRegistry, GrantableRole, may_see
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -331,7 +329,7 @@ class ApiAccess(BackgroundService):
         async def set_quota(request: _SetQuota) -> Quota | None:
             return await registry.set_quota(request.tenant, request.quota, request.keep)
 
-        def register(method: str, kind: type[T], handler: Callable[[T], Awaitable[Any]]) -> None:
+        def register[T](method: str, kind: type[T], handler: Callable[[T], Awaitable[Any]]) -> None:
             decode = msgspec.msgpack.Decoder(kind).decode
 
             async def serve(sender: str, payload: bytes) -> bytes:

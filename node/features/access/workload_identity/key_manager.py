@@ -279,8 +279,8 @@ class WorkloadKeyManager:
         calls = [asyncio.create_task(self._send_keys(voter, keys), name="names.keep") for voter in others]
         reason = ""
         try:
-            for call in asyncio.as_completed(calls):
-                failure = await call
+            for next_result in asyncio.as_completed(calls):
+                failure = await next_result
                 reason = failure or reason
                 lacking -= not failure
                 if not lacking:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator
 from datetime import date
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Struct
@@ -72,7 +72,6 @@ from thaiyyal.api.analytics.files import EXPORT_HEADER
 
 __all__ = ["delete_log", "export", "get_file", "get_files", "get_logs", "put_log"]
 
-A = TypeVar("A")
 
 _PARQUET: Final = "application/vnd.apache.parquet"
 _TYPES: Final = {

@@ -18,7 +18,7 @@ from node.features.analytics.store.parts import TablePart
 if TYPE_CHECKING:
     import duckdb
 
-type Connection = "duckdb.DuckDBPyConnection"
+type Connection = duckdb.DuckDBPyConnection
 
 
 def duckdb_error() -> type[Exception]:

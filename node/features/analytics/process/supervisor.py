@@ -208,4 +208,4 @@ async def work_folder(folder: Path) -> AsyncIterator[Path]:
         try:
             (folder / work).rmdir()
         except OSError:
-            await asyncio.shield(asyncio.to_thread(shutil.rmtree, folder / work, ignore_errors=True))
+            await asyncio.shield(asyncio.to_thread(lambda: shutil.rmtree(folder / work, ignore_errors=True)))

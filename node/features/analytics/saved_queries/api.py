@@ -231,7 +231,7 @@ def _check_level(call: Call) -> None:
     call.check_level(ANALYTICS_LEVEL, "saved queries and dashboards")
 
 
-def _page[Named: ("NamedQuery", "NamedDashboard")](found: list[Named], limit: int) -> Page[Named]:
+def _page[Named: (NamedQuery, NamedDashboard)](found: list[Named], limit: int) -> Page[Named]:
     return Page(found[:limit], found[limit - 1].name if len(found) > limit else None)
 
 

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TypeVar
 
 from node.coordinator.interface.tables import Rows
 
 TenantNameKey = tuple[str, str]  # (tenant, name)
-K = TypeVar("K", bound=TenantNameKey)
-R = TypeVar("R")
 
 
-class TenantNamedRows(Rows[K, R]):
+class TenantNamedRows[K: TenantNameKey, R](Rows[K, R]):
     """Rows with an index of each tenant's names."""
 
     __slots__ = ("_names",)

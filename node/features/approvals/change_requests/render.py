@@ -210,7 +210,8 @@ def decode_stored_call(view: ChangeRequestView) -> CapturedCall:
     method, _, target = view.target.partition(" ")
     value: Any = codec.decode(view.body)
     body, headers = value if isinstance(value, list) else (value or b"", view.headers)
-    return CapturedCall(view.operation, method, target, view.content_type, body, tuple(map(tuple, headers)))
+    pairs = tuple((name, text) for name, text in headers)
+    return CapturedCall(view.operation, method, target, view.content_type, body, pairs)
 
 
 def encode_response(reply: AnyReply) -> bytes:

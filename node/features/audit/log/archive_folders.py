@@ -7,14 +7,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from io import BytesIO
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 
 from node.errors import Unavailable
 from node.features.audit.log.archive_stores import ArchiveStore, open_archive_store
 from node.features.audit.storage.segment_copy import read_timeout_s
 from node.features.audit.storage.segments import AuditSegment
-
-T = TypeVar("T")
 
 _THREADS: Final = 16
 _WRITE_TIMEOUT_S: Final = 900.0  # Enough for a full segment at 0.5 Mbit/s.
@@ -49,7 +47,7 @@ class ArchiveFolder:
         file = BytesIO(source) if isinstance(source, bytes) else source
         return await self._run(lambda: self.store.put(name, file), _WRITE_TIMEOUT_S)
 
-    async def _run(self, work: Callable[[], T], wait_s: float) -> T:
+    async def _run[T](self, work: Callable[[], T], wait_s: float) -> T:
         running = asyncio.get_running_loop().run_in_executor(self.threads, work)
         try:
             done, _ = await asyncio.wait([running], timeout=wait_s)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from node.errors import ThaiyyalError, Unavailable
 from node.features.audit.storage.files import SegmentFiles
@@ -14,7 +14,6 @@ from node.features.audit.storage.segments import AuditSegment
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _OPEN_MAX: Final = 32  # Cached indexes, of about 100 kB each.
 
@@ -37,7 +36,7 @@ class FinalizedSegments:
         self._open: dict[str, SegmentCopy] = {}
         self._logged_errors: dict[str, str] = {}
 
-    async def use(
+    async def use[T](
         self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool = True
     ) -> T:
         """Run `work` on the first readable copy, skipping the local one unless `here`. Raises `SegmentUnreadable`."""
@@ -49,7 +48,7 @@ class FinalizedSegments:
                 if stored is None or self.files.stored_version(segment) in (None, stored):
                     raise  # Otherwise a new version has replaced the files while they were being read.
 
-    async def _use(
+    async def _use[T](
         self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool
     ) -> T:
         known, versions = self._open.pop(segment.name, None), self.files.versions_of(segment)
@@ -81,7 +80,7 @@ class FinalizedSegments:
         )
         raise (SegmentLost if is_known else SegmentUnreadable)(f"{what} cannot be read: {why}")
 
-    async def _run_and_cache(self, copy: SegmentCopy, work: Callable[[SegmentCopy], Awaitable[T]]) -> T:
+    async def _run_and_cache[T](self, copy: SegmentCopy, work: Callable[[SegmentCopy], Awaitable[T]]) -> T:
         result = await work(copy)
         self._open[copy.segment.name] = copy
         if len(self._open) > _OPEN_MAX:

@@ -6,7 +6,7 @@ seal. Each voter converts its own copy to the newest version, and a reader can u
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -75,7 +75,8 @@ def newest_version(state: State, segment: AuditSegment) -> AuditSegment:
 
 
 def _version(segment: AuditSegment, row: SegmentRemoval) -> SegmentVersion:
-    return SegmentVersion(*(*astuple(replace(segment, digest=row.digest)), row.tenant, row.up_to))
+    fields: tuple[Any, ...] = (*astuple(replace(segment, digest=row.digest)), row.tenant, row.up_to)
+    return SegmentVersion(*fields)
 
 
 def pending_removals(state: State) -> dict[str, TenantRemoval]:

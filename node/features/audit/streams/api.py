@@ -28,7 +28,7 @@ from node.api.shared.partitions import (
 from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
-from node.cluster.rpc.queries import A, Mutation, Query
+from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.audit import CLUSTER
 from node.errors import Conflict, NotFound
 from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
@@ -185,7 +185,7 @@ async def delete_stream(call: Call, *, of: _Of = None) -> None:
     await _call_leader(call, of, DeleteAuditStreamRequest(*await _writable_key(call, of)))
 
 
-async def _call_leader(call: Call, of: str | None, request: Query[A] | Mutation[A]) -> A:
+async def _call_leader[A](call: Call, of: str | None, request: Query[A] | Mutation[A]) -> A:
     """Send a request to the partition of the tenant `of`. Only `default` changes the cluster's streams."""
     if isinstance(request, Query) or _owner(call, of) != CLUSTER:
         return await (await call.for_tenant(of) if of else call).call_leader(request)

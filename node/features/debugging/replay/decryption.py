@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -14,8 +13,6 @@ from node.language.messages import SegmentResult, StepError, Task
 from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
 from node.values.references import REFERENCE_MARKER
-
-Encoded = TypeVar("Encoded", bytes, bytes | None)
 
 
 class RecordingDecryptor:
@@ -34,7 +31,7 @@ class RecordingDecryptor:
             else self._reader.masked
         )
 
-    def value(self, value: Encoded) -> Encoded:
+    def value[Encoded: (bytes, bytes | None)](self, value: Encoded) -> Encoded:
         """Decrypt a value and encode it again."""
         if (
             self._is_plain

@@ -111,7 +111,7 @@ def _run_job(
             return EditorJobRejected("request_invalid", f"step: {message}", [("step", message)])
         if job.task in ("look", "expression", "template"):
             return PreviewResponse(msgspec.json.encode(_preview_response(job, context)) + b"\n")
-        test_run = derive_test_run(context, job.step, job.task, job.send)  # type: ignore[arg-type]
+        test_run = derive_test_run(context, job.step, job.task, job.send)
         definition = json.dumps(test_run.definition, separators=(",", ":")).encode()
         id = context.workflow.field(context.workflow.tree, "workflow_id")
         return EncodedTestRun(

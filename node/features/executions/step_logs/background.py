@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import msgspec
 
@@ -65,7 +65,6 @@ from node.worker.messages import LogLine
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 CALL_TIMEOUT_S: Final = 5.0
 PEER_TIMEOUT_S: Final = 1.0
@@ -218,7 +217,7 @@ class StepLogService(BackgroundService):
         values = {"lines_total": self._lines_total, "dropped_total": self._dropped_total}
         return values if self._store is None else {**values, "bytes": self._store.bytes}
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     # ---- from the runners -------------------------------------------------------------------------------------

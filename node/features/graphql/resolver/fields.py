@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from graphql import (
     FieldNode,
@@ -17,9 +17,7 @@ from graphql import (
 from node.features.graphql.resolver.failures import GraphqlFailure, Json
 from node.features.graphql.resolver.messages import OperationRequest
 
-T = TypeVar("T")
-
-ResolverGenerator = Generator[list[OperationRequest], list[Any], T]
+type ResolverGenerator[T] = Generator[list[OperationRequest], list[Any], T]
 """A generator that yields requests, and receives a decoded response or a `GraphqlFailure` for each.
 
 Responses may be shared between resolvers, and must not be modified. The generator may raise `GraphqlFailure`.

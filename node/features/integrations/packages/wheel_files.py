@@ -10,13 +10,14 @@ from email.parser import HeaderParser
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name, parse_wheel_filename
 from packaging.version import Version
 
 from node.coordinator.interface.resources import Wheel
 from node.errors import RequestInvalid
-from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST, parse_requirement
+from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 
 ENTRY_POINT_GROUP: Final = "thaiyyal.steps"
 _TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -63,9 +64,7 @@ def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Whee
     found = [each.wheel for each in read if each.has_steps and each.wheel.name != PROVIDED_BY_HOST]
     if name is None:
         needed = {
-            (canonicalize_name(parse_requirement(line).name), each.name)
-            for each in found
-            for line in each.requires
+            (canonicalize_name(Requirement(line).name), each.name) for each in found for line in each.requires
         }
         libraries = {library for library, by in needed if library != by}
         found = [each for each in found if each.name not in libraries] or found
@@ -116,7 +115,7 @@ def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> In
         or Version(metadata.get("Version", "")) != version
     ):
         raise ValueError(f"its METADATA describes {metadata['Name']} {metadata['Version']}")
-    requires = tuple(str(parse_requirement(each)) for each in metadata.get_all("Requires-Dist", ()))
+    requires = tuple(str(Requirement(each)) for each in metadata.get_all("Requires-Dist", ()))
     python = str(SpecifierSet(metadata.get("Requires-Python", "")))
     licences = [
         metadata.get("License-Expression", ""),

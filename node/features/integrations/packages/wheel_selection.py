@@ -6,7 +6,6 @@ This follows and checks requirements, but it is not a resolver and never backtra
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from collections.abc import Sequence
 from typing import Final
@@ -22,8 +21,6 @@ from node.features.integrations.packages.machines import MachineKind
 
 PROVIDED_BY_HOST: Final = "thaiyyal-node"
 """A requirement that is always met: it stands for the `thaiyyal` module, which every host process has."""
-
-_PARSE_LOCK: Final = threading.Lock()
 
 
 class NoCompatibleBuild(ThaiyyalError):
@@ -46,15 +43,6 @@ def select_wheels(name: str, wheels: Sequence[Wheel], machine: MachineKind) -> l
         except NoCompatibleBuild as error:
             failures.append(error)
     raise failures[0]
-
-
-def parse_requirement(text: str) -> Requirement:
-    """Parse a requirement under a lock.
-
-    Markers are parsed with `ast`, which can raise `SystemError` in Python 3.11 if two threads use it at once.
-    """
-    with _PARSE_LOCK:
-        return Requirement(text)
 
 
 def _follow_requirements(
@@ -124,7 +112,7 @@ def _required(wheel: Wheel, machine: MachineKind, extra: str) -> list[Requiremen
     try:
         return [
             each
-            for each in map(parse_requirement, wheel.requires)
+            for each in map(Requirement, wheel.requires)
             if not each.marker or each.marker.evaluate(markers)
         ]
     except (ValueError, KeyError) as error:

@@ -18,12 +18,13 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
+from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.state import wheel_bytes_max
-from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST, parse_requirement
+from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 from node.features.integrations.sources.errors import WheelsUnavailable
 from node.features.integrations.sources.index_settings import uv_configured_indexes
 from node.features.integrations.sources.repacking import RequirementRule, repack
@@ -130,7 +131,7 @@ class PackageIndex(UvCommand):
             )
             text = lock.read_text("utf-8")
             indexed = {each["name"] for each in tomllib.loads(text).get("packages", ()) if "wheels" in each}
-            direct = {canonicalize_name(parse_requirement(each).name) for each in wanted}
+            direct = {canonicalize_name(Requirement(each).name) for each in wanted}
             if not (indirect := indexed.intersection(sources) - direct):
                 return text
             wanted += sorted(indirect)

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,8 +27,6 @@ from node.feature_levels import LEVEL_0_23
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
     from node.coordinator.interface.leader import Coordinator
-
-T = TypeVar("T")
 
 
 class Import(Struct, frozen=True, array_like=True):
@@ -132,7 +130,7 @@ class Move:
     send: ImportSender
     _singletons: dict[object, Any] = field(default_factory=dict, init=False, compare=False)
 
-    def singleton(self, kind: Callable[[Move], T]) -> T:
+    def singleton[T](self, kind: Callable[[Move], T]) -> T:
         """Return this attempt's only instance of a class that several parts use."""
         if kind not in self._singletons:
             self._singletons[kind] = kind(self)

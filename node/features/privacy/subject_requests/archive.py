@@ -95,7 +95,7 @@ class ExportArchive:
         rest = iter(chunks)
         first = next(rest, b"")
         if _is_compressed(first):
-            entry._compresslevel = 0  # type: ignore[attr-defined]  # public from Python 3.13 on
+            entry.compress_level = 0
         with self._zip.open(entry, "w", force_zip64=is_huge) as file:
             for chunk in chain([first], rest):
                 self._count(len(chunk))

@@ -88,7 +88,9 @@ class DrillController:
         command = state.StartDrill(
             region, for_s, by, node.node_id, tuple(sorted(voters)), tuple(sorted(relied_on)), operation
         )
-        task = asyncio.create_task(leader.commands.propose(command), name="begin a drill")
+        task: asyncio.Task[Drill] = asyncio.create_task(
+            leader.commands.propose(command), name="begin a drill"
+        )
         self._start_tasks.add(task)
         task.add_done_callback(self._on_started)
         return await asyncio.shield(task)  # The drill must run even if the caller disconnects.

@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from node.caller import current_caller, set_caller
 from node.cluster.access_freshness import is_irrevocable
@@ -31,8 +31,6 @@ from node.coordinator.interface.state import AttemptKey
 from node.errors import ThaiyyalError, Unavailable
 from node.features.regions.local_reads.topology import RegionTopology
 from raft.machine import RaftStatus
-
-T = TypeVar("T")
 
 _POLL_S: Final = 0.004  # entries without commands trigger no notification
 
@@ -145,7 +143,7 @@ class ReplicaLagMonitor:
         if len(self._expected) > etas_requested_max:
             del self._expected[next(iter(self._expected))]
 
-    async def while_current(self, waiting: Awaitable[T]) -> T:
+    async def while_current[T](self, waiting: Awaitable[T]) -> T:
         """Await something that depends on new log entries. Raises `Unavailable` if the replica falls behind."""
         broken = asyncio.timeout(None)
         try:

@@ -15,7 +15,7 @@ import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from node.caller import current_caller
 from node.cluster.leader_watch import LeaderWatch
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from node.cluster.membership.discovery import DiscoveredPeer
     from node.coordinator.interface.members import ClusterMember
 
-T = TypeVar("T")
 
 locations_max: Final = 4096
 """The maximum number of nodes whose location is remembered."""
@@ -299,7 +298,7 @@ class RegionTopology(Topology):
             reason = "this node cannot reach a leader; the request was not accepted"
         raise Unavailable(reason)
 
-    async def unless_cut_off(self, work: Awaitable[T]) -> T:
+    async def unless_cut_off[T](self, work: Awaitable[T]) -> T:
         broken = asyncio.timeout(None)
         try:
             async with broken:

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
@@ -28,7 +28,6 @@ from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerEven
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 STOP_S: Final = 1.5
 """The grace period in which a stopping task can acknowledge the messages that it has started."""
@@ -145,7 +144,7 @@ class AssignmentTask:
         if self._wait_timeout is not None and not self._wait_timeout.expired():
             self._wait_timeout.reschedule(self._loop.time())
 
-    async def _wait_for(self, seconds: float, wait: Callable[[], Awaitable[T]]) -> T | None:
+    async def _wait_for[T](self, seconds: float, wait: Callable[[], Awaitable[T]]) -> T | None:
         """Return the result of `wait()`, or None if it times out or the task is stopped."""
         if self._is_stopping:
             return None

@@ -106,7 +106,11 @@ def move_execution(
     report_biased_outcome(t, x)
     skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
-    version_fields = {"from_version": x.workflow_version, "to_version": version, "_pending": pending or None}
+    version_fields: dict[str, Any] = {
+        "from_version": x.workflow_version,
+        "to_version": version,
+        "_pending": pending or None,
+    }
     x.journal.append(operation_entry(t.now, MIGRATED, **(history_fields | version_fields)))
     if versions.new.program.has_cleanup:
         derive_retry_state(t.state, x, versions.old.program)

@@ -162,7 +162,10 @@ def _checked_search(search: Callable[..., Value], haystack: Value, needle: Value
 ORDERING_FUNCTIONS: Final = frozenset({"sort", "min", "max"})
 CHECKED_FUNCTIONS: Final[Mapping[str, Callable[..., Value]]] = {
     "sort": _checked_sort,
-    **dict.fromkeys(("min", "max"), _checked_extreme),
-    **dict.fromkeys(("contains", "includes", "indexOf"), _checked_search),
+    "min": _checked_extreme,
+    "max": _checked_extreme,
+    "contains": _checked_search,
+    "includes": _checked_search,
+    "indexOf": _checked_search,
 }
 """Each wrapper takes the function and its arguments, and returns the function's result."""

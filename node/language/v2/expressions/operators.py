@@ -109,7 +109,7 @@ def equal(left: Value, right: Value) -> bool:
         if left_kind is dict:
             return left.keys() == right.keys() and all(equal(left[key], right[key]) for key in left)
         if left_kind is list:
-            return len(left) == len(right) and all(map(equal, left, right, strict=False))
+            return len(left) == len(right) and all(map(equal, left, right, strict=True))
         if left_kind is Bytes:
             return bool(left.data == right.data)
         return bool(left == right)
@@ -118,7 +118,7 @@ def equal(left: Value, right: Value) -> bool:
     if left_kind in _NUMBERS and right_kind in _NUMBERS:
         left, right = _coerce_numbers(left, right)
     if isinstance(left, list) and isinstance(right, list):
-        return len(left) == len(right) and all(map(equal, left, right, strict=False))
+        return len(left) == len(right) and all(map(equal, left, right, strict=True))
     return bool(left == right)
 
 

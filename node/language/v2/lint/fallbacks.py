@@ -20,7 +20,7 @@ from node.language.v2.lint.type_checks import parsed_chars_max
 from node.language.v2.step_types import OWN_ITEM_TYPES
 from node.language.v2.steps.control import RESPONSE_FIELDS
 
-type _Fields = "Mapping[str, _Fields] | None"
+type _Fields = Mapping[str, _Fields] | None
 """All fields that an object can have, each with its own fields. None means that they are not known."""
 
 _NAMES: Final = (

@@ -8,9 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
 class Thread:
@@ -22,8 +20,9 @@ class Thread:
     def is_busy(self) -> bool:
         return self._last is not None and not self._last.done()
 
-    async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
-        running = self._last = self._executor.submit(function, *arguments)
+    async def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
+        running = self._executor.submit(function, *arguments)
+        self._last = running
         return await asyncio.wrap_future(running)
 
     async def end(self, last: Callable[[], None]) -> None:

@@ -21,7 +21,7 @@ from node.coordinator.interface.state import Execution, LoopBody, LoopState
 from node.features.debugging.bundles.format.duration_redaction import DurationRedactor
 from node.features.debugging.bundles.format.placeholders import PlaceholderGenerator
 from node.features.debugging.bundles.format.value_selectors import Path
-from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor, T
+from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
 from node.features.debugging.bundles.format.vocabulary import CODES, PublicVocabulary
 from node.features.debugging.recordings.source import RecordingSource
 from node.language import codec
@@ -127,7 +127,7 @@ class BundleRedactor(RecordingVisitor):
         )
         return text if text in allowed or text in self._public else self._placeholders.text(text)
 
-    def visit(self, struct: T) -> T:
+    def visit[T](self, struct: T) -> T:
         """Redact a struct. A scope retains the winners of its races, which are step IDs."""
         made: Any = super().visit(struct)
         if self.plan.races and isinstance(struct, Execution | LoopBody):

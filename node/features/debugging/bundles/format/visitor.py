@@ -31,8 +31,6 @@ from node.coordinator.interface.usage import decode_usage, encode_usage
 from node.features.debugging.recordings.source import AnyMove, RecordingSource, decode_moves
 from node.language.messages import BREAKPOINT, ControlPlan
 
-T = TypeVar("T")
-
 
 class FieldContent(Enum):
     """The kind of data that a field holds."""
@@ -320,7 +318,7 @@ class RecordingVisitor:
         )
         return RecordingSource(encoded, source.control, source.payload, parts)
 
-    def visit(self, struct: T) -> T:
+    def visit[T](self, struct: T) -> T:
         """Return a struct with its fields, and then itself, transformed."""
         kind: Any = type(struct)
         changed = {}

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-A = TypeVar("A")
 
 # How long a job waits for the process that has its timeline, even if another is free.
 _AFFINITY_WAIT_S: Final = 0.5
@@ -84,14 +83,14 @@ class RecordingJobPool:
         self._totals = {"jobs_total": 0, "refused_total": 0, "seconds_total": 0.0, "inexact_total": 0}
         coordinator.close_callbacks.append(self.close)
 
-    async def run_job(self, job: RecordingJob[A]) -> A:
+    async def run_job[A](self, job: RecordingJob[A]) -> A:
         """Run a job on behalf of `current_caller()` and return its result.
 
         Raises the job's own errors, `NotRecorded`, `Overloaded`, `TooLarge` or `Unavailable`.
         """
         return (await self.compute(job))[0]
 
-    async def compute(
+    async def compute[A](
         self, job: RecordingJob[A], *, until: int | None = None
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
         """Run a job. Return its result, the masks applied, and the (row, data class) pairs recorded as read.
@@ -119,7 +118,7 @@ class RecordingJobPool:
         self._totals["refused_total"] += 1
         raise Overloaded("other executions are being exported; try again in a moment", limit="turn_s_max")
 
-    async def _compute(
+    async def _compute[A](
         self, job: RecordingJob[A], until: int | None
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
         found = await self._c.executions.live_or_ended(job.id)

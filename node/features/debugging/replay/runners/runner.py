@@ -8,7 +8,7 @@ import contextlib
 import os
 import signal
 from collections.abc import Callable, Sequence
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 import msgspec
 
@@ -36,8 +36,6 @@ from node.framing import (
 from node.helper_process import (
     HelperProcess,
 )
-
-T = TypeVar("T")
 
 _PIECE_BYTES: Final = 65_536
 _OUTPUT_TAIL_CHARS: Final = 300
@@ -190,7 +188,7 @@ class ReplayRunner:
         self._last_status = _decode_status(os.pread(self._status_descriptor, STATUS_BYTES, 0))
         self._owned.close()
 
-    async def _request(self, request: msgspec.Struct, kind: type[T], timeout_s: float | None) -> T:
+    async def _request[T](self, request: msgspec.Struct, kind: type[T], timeout_s: float | None) -> T:
         if not self.is_alive:
             raise _ProcessLost(self._describe_exit())
         try:

@@ -296,7 +296,7 @@ class DagFileInterpreter:
                 return scope[target.id]
             case ast.ListComp(part, loops) | ast.GeneratorExp(part, loops) | ast.SetComp(part, loops):
                 return self._comprehension(part, loops, scope.new_child())
-            case ast.DictComp(key, value, loops):
+            case ast.DictComp(key, ast.expr() as value, loops):  # `{**each for ...}` has no value.
                 pairs = self._comprehension(ast.Tuple([key, value]), loops, scope.new_child())
                 if all(isinstance(each, (str, int)) for each, _ in pairs):
                     return dict(pairs)

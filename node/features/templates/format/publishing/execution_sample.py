@@ -98,7 +98,7 @@ def _stable_part(one: Any, other: Any) -> Any:
         both = {name: _stable_part(each, other[name]) for name, each in one.items() if name in other}
         return {name: each for name, each in both.items() if each is not _DIFFERS}
     if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
-        items = list(map(_stable_part, one, other, strict=False))
+        items = list(map(_stable_part, one, other, strict=True))
         return _DIFFERS if any(each is _DIFFERS for each in items) else items
     return _DIFFERS
 
