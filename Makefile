@@ -10,6 +10,8 @@ BIN := $(VENV)/bin
 PIP_INSTALL := $(BIN)/pip install --disable-pip-version-check -q -c requirements.lock
 RUN_STAMP := $(VENV)/.ready-to-run
 TEST_STAMP := $(VENV)/.ready-to-test
+CHECK_VENV = [ -n "$$($(BIN)/python -I node/interpreter.py 2>/dev/null)" ] || { echo "Thaiyyal Node needs Python 3.15 or newer, \
+	but $(VENV) has $$($(BIN)/python --version 2>&1). Remove it with 'rm -r $(VENV)', and run make again."; exit 1; }
 
 .PHONY: help run test check format unit soak bench dist packages docs clean
 help:
@@ -22,17 +24,19 @@ help:
 
 # Create the virtual environment. It is recreated if its Python has been removed, because it is then unusable.
 $(VENV)/bin/python:
-	@if [ -z "$(PYTHON)" ]; then echo "Thaiyyal Node needs Python 3.15 or newer (python3 here: $$(python3 --version 2>&1)); install it, or say which: make run PYTHON=/path/to/python3.15"; exit 1; fi
+	@if [ -z "$(PYTHON)" ]; then echo "Thaiyyal Node needs Python 3.15 or newer (python3 here: $$(python3 --version 2>&1)); install it (for example with 'uv python install 3.15'), or say which: make run PYTHON=/path/to/python3.15"; exit 1; fi
 	@echo "making $(VENV) with $$($(PYTHON) --version), $(PYTHON)"
 	@$(PYTHON) -m venv $$([ ! -e $(VENV)/pyvenv.cfg ] || echo --clear) $(VENV) || { rm -f $@; echo "the venv module is missing: on Debian and Ubuntu, apt-get install python3-venv"; exit 1; }
 
 $(RUN_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
+	@$(CHECK_VENV)
 	@echo "installing (about 15 s, once)"
 	@$(PIP_INSTALL) -e .
 	@touch $@
 
 # uv is much faster than pip. It does not read pip's configuration, so pip is used if that names an index or a proxy.
 $(TEST_STAMP): pyproject.toml requirements.lock | $(VENV)/bin/python
+	@$(CHECK_VENV)
 	@echo "Installing the test dependencies (once)"
 	@! $(BIN)/pip config list | grep -qE 'index|proxy|trusted-host' && $(PIP_INSTALL) uv && \
 		$(BIN)/uv pip install -q --python $(BIN)/python -c requirements.lock -e '.[test]' || $(PIP_INSTALL) -e '.[test]'

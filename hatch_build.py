@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import runpy
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
         """Generate the files, except for an editable install, which queries git at run time."""
         if version == "editable":
             return
+        if sys.version_info < (3, 15):  # noqa: UP036 - pip checks `requires-python` only after the build
+            sys.exit(f"Thaiyyal Node needs Python 3.15 or newer, but this is {sys.version.split()[0]}.")
         self._directory = tempfile.TemporaryDirectory()
         build = runpy.run_path(str(Path(self.root, "node", "build.py")))
         made = {f"node/{build['BUILD_FILE']}": build["ask_git"](Path(self.root))}

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import fcntl
 import io
 import re
+import shutil
 import subprocess
+import sys
 import tempfile
 import tomllib
 import zipfile
@@ -14,6 +17,8 @@ from unittest import SkipTest
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 LAST_RELEASE: Final = "3215f3c"
+RELEASED_PYTHON: Final = "3.11"
+"""The oldest Python that the releases up to `LAST_RELEASE` support."""
 PACKAGES: Final = ("cli", "node", "raft", "gossip", "thaiyyal")
 _PRODUCT: Final = frozenset({*PACKAGES, "workflow", "examples", "templates", "packages", "pyproject.toml"})
 """The paths to extract. Only versions up to 0.22.0 have the package `workflow`."""
@@ -54,6 +59,33 @@ def source_of(version: str) -> Path:
                 if not folder.exists():  # Another process may have extracted the same commit.
                     raise
     return folder
+
+
+def released_python() -> Path:
+    """Return an interpreter of `RELEASED_PYTHON`. Without one, raise `SkipTest`."""
+    folder = ROOT / "build" / "tools" / f"python-{RELEASED_PYTHON}" / "bin"
+    if found := shutil.which(f"python{RELEASED_PYTHON}", path=folder):
+        return Path(found)
+    raise SkipTest(f"needs Python {RELEASED_PYTHON}: tests/runner/install.sh python-{RELEASED_PYTHON}")
+
+
+def python_of(commit: str) -> Path:
+    """Return the Python of a cached environment as users had it: `RELEASED_PYTHON` with the commit's locked libraries.
+
+    The product itself is not installed there. Put `source_of(commit)` on the import path.
+    """
+    source, base = source_of(commit), released_python()
+    folder = source.with_name(f"{commit}-python")
+    python, pins = folder / "bin" / "python", folder / "requirements.lock"
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (python.exists() and (folder / "ready").exists()):
+            subprocess.run([base, "-m", "venv", "--clear", "--without-pip", folder], check=True)
+            pins.write_bytes(_git("show", f"{commit}:requirements.lock"))
+            install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--python", str(python)]
+            subprocess.run([*install, "-c", pins, "-r", source / "pyproject.toml", "uv"], check=True)
+            (folder / "ready").touch()
+    return python
 
 
 def _extract(commit: str, folder: Path) -> None:

@@ -13,3 +13,12 @@ folder is one command or command group, and the modules next to that folder supp
 Commands call a node through `thaiyyal.client`. Only those that work locally, such as `start`, `cluster restore` and
 `run --local`, load the engine.
 """
+
+import sys
+
+# An editable installation can outlive the Python that it was made for. The other modules would raise a SyntaxError.
+if sys.version_info < (3, 15):  # noqa: UP036
+    sys.exit(
+        f"Error: Thaiyyal Node needs Python 3.15 or newer, but {sys.executable} is {sys.version.split()[0]}. "
+        "Install it again in a virtual environment of Python 3.15."
+    )

@@ -9,9 +9,7 @@
     thaiyyal_client-VERSION-py3-none-any.whl  wheel with only the Python client (client/pyproject.toml)
     SHA256SUMS
 
-The build is reproducible. Dependencies come from requirements-release.lock and are verified by hash. The zip
-application includes them for every supported Python version. Compiled modules have the version in their file names, so
-they can share one folder and each Python loads its own.
+The build is reproducible. Dependencies come from requirements-release.lock and are verified by hash.
 """
 
 from __future__ import annotations
@@ -21,21 +19,20 @@ import hashlib
 import json
 import os
 import platform
+import re
 import runpy
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from zipfile import ZipFile
 
 import executable
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 SBOM_TOOL: Final = ROOT / "build" / "sbom"
-PYTHONS: Final = ("3.11", "3.12", "3.13")
 MACHINES: Final = ("x86_64", "aarch64")
 GLIBC: Final = (
     "manylinux_2_28"  # Debian 10, Ubuntu 20.04, RHEL 8; the oldest tag that all dependencies support
@@ -47,7 +44,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").split(":\n")[0])
     parser.add_argument("--to", type=Path, default=ROOT / "dist", help="folder (default: dist)")
     parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="target CPU type")
-    parser.add_argument("--python", choices=PYTHONS, nargs="+", default=PYTHONS, help="for the .pyz")
     parser.add_argument(
         "--quick", action="store_true", help="build a larger single file without bytecode, for tests"
     )
@@ -60,12 +56,12 @@ def main() -> None:
     try:
         wheel, source = packages(to)
         file = to / f"thaiyyal-node-{machine}"
-        content = single_file(wheel, file, machine=machine, quick=arguments.quick)
+        components = single_file(wheel, file, machine=machine, quick=arguments.quick)
         made = [file, wheel, source]
         if not arguments.only_file:
-            made.append(zip_application(wheel, to, machine=machine, pythons=arguments.python))
+            made.append(zip_application(wheel, to, machine=machine))
             made.append(bill_of_materials(wheel, to))
-            made.append(bill_of_single_file(file, made[-1], content))
+            made.append(bill_of_single_file(file, made[-1], components))
             made.append(client_wheel(to))
     except subprocess.CalledProcessError as error:
         sys.exit(f"{error.stderr}{' '.join(error.cmd[1:5])} … exited with status {error.returncode}")
@@ -92,23 +88,23 @@ def client_wheel(to: Path) -> Path:
         return Path(shutil.move(wheel, to / wheel.name))
 
 
-def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> executable.Content:
-    """Build the single-file executable, and return its contents for the SBOM."""
+def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> list[dict[str, Any]]:
+    """Build the single-file executable, and return the SBOM components of its Python."""
 
     def install(site: Path) -> None:
-        _install(wheel, site, machine=machine, pythons=[executable.PYTHON])
+        _install(wheel, site, machine=machine)
 
     return executable.build(file, machine=machine, install=install, quick=quick)
 
 
-def zip_application(wheel: Path, to: Path, *, machine: str, pythons: Sequence[str]) -> Path:
+def zip_application(wheel: Path, to: Path, *, machine: str) -> Path:
     """Bundle the wheel and its dependencies with shiv. The first start unpacks them to ~/.shiv."""
     file = to / f"thaiyyal-node-{wheel.name.split('-')[1]}-linux-{machine}.pyz"
     with tempfile.TemporaryDirectory(dir=to) as folder:
         site = Path(folder) / "site-packages"
-        _install(wheel, site, machine=machine, pythons=pythons)
+        _install(wheel, site, machine=machine)
         preamble = Path(folder) / "check_python.py"
-        preamble.write_text(_CHECK_PYTHON.format(pythons=tuple(pythons)))
+        preamble.write_text(_CHECK_PYTHON.format(python=executable.PYTHON))
         _run(
             *("shiv", "--site-packages", site, "--entry-point", "cli.main:main", "--output-file", file),
             *("--python", "/usr/bin/env python3", "--preamble", preamble, "--reproducible", "--compressed"),
@@ -123,14 +119,7 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
     file = to / f"thaiyyal-node-{version}.cdx.json"
     tool = _environment(SBOM_TOOL, ROOT / "deploy" / "sbom.lock")
     with tempfile.TemporaryDirectory(dir=to) as folder:
-        # the oldest Python needs the most packages
-        oldest = (
-            "--python-version",
-            PYTHONS[0],
-            "--python-platform",
-            f"{MACHINES[0]}-{GLIBC}",
-        )
-        release = _environment(Path(folder), ROOT / "requirements-release.lock", *oldest)
+        release = _environment(Path(folder), ROOT / "requirements-release.lock")
         _run(
             *("cyclonedx_py", "environment", "-E", release, "--pyproject", ROOT / "pyproject.toml"),
             *(
@@ -159,48 +148,45 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
     return file
 
 
-def bill_of_single_file(file: Path, of_release: Path, content: executable.Content) -> Path:
-    """Derive the executable's SBOM from the release's: add Python and its libraries, and drop unused backports."""
+def bill_of_single_file(file: Path, of_release: Path, components: list[dict[str, Any]]) -> Path:
+    """Derive the executable's SBOM from the release's by adding Python and its libraries."""
     document = json.loads(of_release.read_bytes())
-    absent = {
-        each["bom-ref"]
-        for each in document["components"]
-        if each.get("purl", "").startswith("pkg:pypi/") and each["name"] not in content.of_pypi
-    }
-    document["components"] = [each for each in document["components"] if each["bom-ref"] not in absent]
-    document["dependencies"] = [
-        {"ref": each["ref"], "dependsOn": [ref for ref in each.get("dependsOn", ()) if ref not in absent]}
-        for each in document["dependencies"]
-        if each["ref"] not in absent
-    ]
     node = document["metadata"]["component"]
     node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(file.read_bytes()).hexdigest()}]
     [needs] = [each for each in document["dependencies"] if each["ref"] == node["bom-ref"]]
-    needs["dependsOn"] += [each["bom-ref"] for each in content.of_conda]
-    document["components"] += content.of_conda
+    needs["dependsOn"] += [each["bom-ref"] for each in components]
+    document["components"] += components
     bill = file.with_name(f"{file.name}.cdx.json")
     bill.write_text(json.dumps(document, indent=2, sort_keys=True) + "\n")
     return bill
 
 
-def _install(wheel: Path, site: Path, *, machine: str, pythons: Sequence[str]) -> None:
-    """Install the wheel and the locked dependencies for all `pythons` into one folder."""
-    for python in pythons:
-        with tempfile.TemporaryDirectory(dir=wheel.parent) as one:
+def _install(wheel: Path, site: Path, *, machine: str) -> None:
+    """Install the wheel and the locked dependencies into a folder. Raises `BuildFailed` if one has no wheel."""
+    with tempfile.TemporaryDirectory(dir=wheel.parent) as folder:
+        try:
             _run(
                 *("uv", "pip", "install", "--quiet", "--no-deps", "--only-binary", ":all:"),
-                *("--require-hashes", "-r", ROOT / "requirements-release.lock", "--target", one),
-                *("--python-version", python, "--python-platform", f"{machine}-{GLIBC}"),
+                *("--require-hashes", "-r", ROOT / "requirements-release.lock", "--target", folder),
+                *("--python-version", executable.PYTHON, "--python-platform", f"{machine}-{GLIBC}"),
             )
-            os.chmod(one, 0o755)  # noqa: S103 - `site` inherits this mode
-            shutil.copytree(
-                one, site, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".lock", "*.pyx", "*.pxd")
-            )
+        except subprocess.CalledProcessError as error:
+            if not (missing := re.search(r"(\S+) has no usable wheels", " ".join(error.stderr.split()))):
+                raise
+            raise executable.BuildFailed(
+                f"The single file and the zip application cannot be built for {machine}, because {missing[1]} has "
+                f"no wheel for Python {executable.PYTHON} on that CPU. Install {wheel} with pip instead, which "
+                "compiles that library."
+            ) from None
+        os.chmod(folder, 0o755)  # noqa: S103 - `site` inherits this mode
+        shutil.copytree(
+            folder, site, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".lock", "*.pyx", "*.pxd")
+        )
     with ZipFile(wheel) as archive:
         archive.extractall(site)  # a pure Python wheel already has the installed layout
 
 
-def _environment(folder: Path, lock: Path, *options: str) -> Path:
+def _environment(folder: Path, lock: Path) -> Path:
     """Create a virtual environment with exactly the locked packages, and return its Python."""
     python = folder.absolute() / "bin" / "python"
     if not python.exists():
@@ -215,16 +201,15 @@ def _environment(folder: Path, lock: Path, *options: str) -> Path:
         ":all:",
         "--python",
         python,
-        *options,
         lock,
     )
     return python
 
 
 _CHECK_PYTHON: Final = """import sys
-if "%d.%d" % sys.version_info[:2] not in {pythons!r}:
-    sys.exit("this file of Thaiyyal Node runs with Python " + ", ".join({pythons!r})
-             + ", and %s is %s; say which: python3.11 %s" % (sys.executable, sys.version.split()[0], archive))
+if "%d.%d" % sys.version_info[:2] != "{python}":
+    sys.exit("This file of Thaiyyal Node needs Python {python}, but %s is %s. Run: python{python} %s"
+             % (sys.executable, sys.version.split()[0], sys.argv[0]))
 """
 
 

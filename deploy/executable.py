@@ -3,7 +3,7 @@
 The file is launcher.sh followed by a .tar.gz of this tree:
 
     bin/, lib/, include/, share/, ssl/    conda-forge's Python, from python-MACHINE.lock
-    lib/python3.13/site-packages/         pip, the packages of requirements-release.lock, and the wheel
+    lib/python3.15/site-packages/         pip, the packages of requirements-release.lock, and the wheel
     lib/thaiyyal-node/                    start.sh, about.json (components), constraints.txt (for pip)
     licenses/
 
@@ -26,25 +26,25 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import distributions
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from urllib.request import urlopen
 
 from conda_package_streaming.extract import extract
 
 DEPLOY: Final = Path(__file__).resolve().parent
 ARCHIVES: Final = DEPLOY.parent / "build" / "conda"
-PYTHON: Final = "3.13"
+PYTHON: Final = "3.15"
 SITE: Final = f"lib/python{PYTHON}/site-packages"
 OWN: Final = "lib/thaiyyal-node"
 CHANGED_AT: Final = 1577836800
 """The modification time of every archived file (2020-01-01). It is fixed to keep builds reproducible."""
-LEFT_OUT: Final = re.compile(r"_openmp_mutex|ld_impl_.*|libgcc-ng|libgomp|libpython|python_abi|tzdata|zstd")
+LEFT_OUT: Final = re.compile(r"_openmp_mutex|ld_impl_.*|libgcc-ng|libgomp|libpython|python_abi|tzdata")
 """Conda packages to omit. They serve only linking and embedding, and the wheels provide the time zones."""
 
 _LOADERS: Final = {"x86_64": "/lib64/ld-linux-x86-64.so.2", "aarch64": "/lib/ld-linux-aarch64.so.1"}
 _UNUSED: Final = re.compile(
     r"bin/(?!python3\.\d\d$).*|(etc|man|sbin|share/(doc|info|man)|lib/(cmake|pkgconfig|icu))/.*|include/(?!python).*"
-    r"|lib/(python3\.1|libpython3.*|libitm.*|libquadmath.*)|.*\.(a|pyc|orig)"
+    r"|lib/(python3\.1|libpython3.*|libitm.*|libquadmath.*)|.*\.(a|pyc|orig)|.*/conda-site\.pth"
 )
 _NOWHERE: Final = "/nonexistent"
 """The replacement for conda's build prefix. Otherwise anyone who creates that folder could configure OpenSSL."""
@@ -72,16 +72,10 @@ class BuildFailed(Exception):
     """The build failed for the reason in the message."""
 
 
-class Content(NamedTuple):
-    """The packages in an executable."""
+def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: bool) -> list[dict[str, Any]]:
+    """Build the executable, and return the CycloneDX components of its conda packages.
 
-    of_conda: list[dict[str, Any]]  # components of CycloneDX
-    of_pypi: set[str]  # names, as their metadata spell them
-
-
-def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: bool) -> Content:
-    """Build the executable. `install` puts the wheels into a folder, and `quick` skips bytecode and most
-    compression.
+    `install` puts the wheels into a folder, and `quick` skips bytecode and most compression.
     """
     with tempfile.TemporaryDirectory(dir=file.parent) as folder:
         work = Path(folder).absolute()
@@ -95,7 +89,7 @@ def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: b
         whole = work / file.name
         assemble(whole, pack(tree, 1 if quick else 6), machine=machine, unpacked_mb=round(size / 1e6))
         whole.replace(file)  # not written in place, because a shell may be reading the old file
-        return Content(components, {each.name for each in distributions(path=[str(tree / SITE)])})
+        return components
 
 
 def assemble(file: Path, payload: bytes, *, machine: str, unpacked_mb: int) -> None:
@@ -233,8 +227,8 @@ def _customize_installation(tree: Path, components: list[dict[str, Any]]) -> Non
     for file in site.glob("*.dist-info/INSTALLER"):  # pip shows this name when it refuses
         file.write_text("the single file of Thaiyyal Node\n")
     shutil.copy(site / "cli" / "single_file" / "startup.py", site.parent / "_thaiyyal_startup.py")
-    for file in (site / "thaiyyal-node.pth", site.parent / "sitecustomize.py"):
-        file.write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
+    (site / "thaiyyal-node.start").write_text("_thaiyyal_startup:run\n")
+    (site.parent / "sitecustomize.py").write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
     (site.parent / "EXTERNALLY-MANAGED").write_text(_MANAGED)
     (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # also excludes ~/.local/lib
     own.mkdir()
@@ -243,6 +237,7 @@ def _customize_installation(tree: Path, components: list[dict[str, Any]]) -> Non
     (own / "about.json").write_text(json.dumps({"components": components}, indent=2) + "\n")
     pins = sorted(f"{each.name}=={each.version}\n" for each in distributions(path=[str(site)]))
     (own / "constraints.txt").write_text("".join(pins))
+    shutil.copy(DEPLOY / "GPL-3.0.txt", tree / "licenses")  # libgcc's archive has only the exception to it
     (tree / "licenses" / "README").write_text(_licences(site, components))
 
 
@@ -253,8 +248,8 @@ def _licences(site: Path, components: list[dict[str, Any]]) -> str:
     lines = [
         f"Thaiyyal Node and each package of PyPI have their licence in ../{SITE}/*.dist-info.",
         "",
-        "From conda-forge. The texts are in the folders here and in ../share/licenses; that of the GPL, version 3, is",
-        "in readline/. Each archive has the recipe that names its source and builds it, in info/recipe.",
+        "From conda-forge. The texts are in the folders here and in ../share/licenses.",
+        "Each archive has the recipe that names its source and builds it, in info/recipe.",
         *(f"  {_licence(each)}  {each['externalReferences'][0]['url']}" for each in components),
         "",
         "From npm, in the web console:",

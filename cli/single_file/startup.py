@@ -1,6 +1,6 @@
 """Runs whenever the bundled Python starts: in nodes, runners, pip and the user's scripts.
 
-A .pth file imports it, or `sitecustomize` does in a virtual environment created from that Python. It is installed as
+A .start file calls it, or `sitecustomize` does in a virtual environment created from that Python. It is installed as
 the standalone module `_thaiyyal_startup`, and imports little because it adds to every start.
 """
 
@@ -49,9 +49,7 @@ def lock_version(tree: str) -> mmap.mmap | None:
     try:
         with open(f"{tree}/lib/thaiyyal-node/in-use", "rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            if sys.version_info >= (3, 13):
-                return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ, trackfd=False)
-            return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+            return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ, trackfd=False)
     except OSError:  # Where locking fails, versions are never removed either.
         return None
 
@@ -68,8 +66,8 @@ def _activate_packages(packages: str, tree: str) -> None:
     The node's own packages still take precedence on the import path.
     """
     sys.prefix = sys.exec_prefix = packages
-    # `site` reads these after the tree's pyvenv.cfg, which triggered this code.
     site.PREFIXES.append(packages)
+    site.addsitepackages(None, [packages])
     if not _is_pip():
         return
     from urllib.parse import quote

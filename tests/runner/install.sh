@@ -10,15 +10,15 @@ mkdir -p "$tools"
 
 install_program() {
   case $1 in
-  base) debian make git python3-venv ;; # Debian's Python is built with optimizations.
+  base) debian make git ;;
   age | bubblewrap | debootstrap | iproute2 | mosquitto | systemd) debian "$1" ;;
   airflow-examples) once airflow-core airflow_examples ;;
   chromium) debian chromium-headless-shell ;;
   cloudevents) once events npm_package cloudevents@10.0.0 ;;
   console-build) [ -d web/node_modules ] || quiet_npm ci --prefix web ;;
   dap-client) once dap npm_package @vscode/debugadapter-testsupport@1.68.0 ;;
-  dbos) once dbos python_packages dbos==3.8.0 ;;
-  focus-validator) once focus python_packages focus-validator==1.0.0 'multimethod<2' 'pandas<3' ;;
+  dbos) once dbos python_packages dbos==3.9.0 ;;
+  focus-validator) once focus other_python 3.12 focus-validator==1.0.0 'multimethod<2' 'pandas<3' ;; # NumPy 1
   graphql-clients) graphql_clients ;;
   kafka) once kafka kafka_jars ;;
   libreoffice) debian libreoffice-calc-nogui ;;
@@ -36,7 +36,8 @@ install_program() {
   postgres) debian postgresql ;;
   promtool) debian prometheus ;;
   qemu) debian qemu-system-x86 linux-image-cloud-amd64 busybox-static ;;
-  python-3.13) once python-3.13 other_python 3.13 ;;
+  python-3.11) once python-3.11 conda_environment python=3.11 ;; # Earlier releases run on it.
+  python-3.13) once python-3.13 other_python 3.13 msgspec ;;
   rabbitmq) once rabbitmq conda_environment rabbitmq-server=4.2.5 ;;
   redis) debian redis-server ;;
   rsyslog) debian rsyslog rsyslog-gnutls ;;
@@ -44,8 +45,8 @@ install_program() {
   shell-tools) debian curl jq openssl unzip ;;
   ssh-keygen) debian openssh-client ;;
   sshd) debian openssh-client && unpack usr/sbin/sshd openssh-server libwrap0 libnss-wrapper ;;
-  temporal) conda temporal temporalio-cli=1.7.0 && once temporalio python_packages temporalio==1.38.0 ;;
-  trestle) once trestle python_packages compliance-trestle==5.2.0 ;;
+  temporal) conda temporal temporalio-cli=1.7.0 && once temporalio python_packages temporalio==1.39.0 ;;
+  trestle) once trestle other_python 3.14 compliance-trestle==5.2.2 ;; # Its cmarkgfm has no wheel for 3.15.
   valkey) conda valkey-server valkey-server ;;
   vault) conda vault vault ;;
   *) echo "There is no recipe for $1. Add one to $0." >&2 && exit 2 ;;
@@ -99,15 +100,15 @@ conda_environment() {
     micromamba install -y -q -p "$folder" -c conda-forge "$@" >/dev/null
 }
 
-# other_python VERSION installs an interpreter with the libraries that a package host provides.
-other_python() {
-  conda_environment "python=$1" && "$python" -m uv pip install -q --python "$folder/bin/python" msgspec
-}
+# other_python VERSION PACKAGE... installs another interpreter, with packages from PyPI.
+other_python() { conda_environment "python=$1" && pip_install "${@:2}"; }
 
 # Each Python tool gets its own environment, because its pins or its licence (PM4Py: AGPL) do not fit ours.
 python_packages() {
-  python3 -m venv --without-pip "$folder" && "$python" -m uv pip install -q --python "$folder/bin/python" "$@"
+  "$python" -m venv --without-pip "$folder" && pip_install "$@"
 }
+
+pip_install() { "$python" -m uv pip install -q --python "$folder/bin/python" "$@"; }
 
 quiet_npm() { npm --silent --no-audit --no-fund --ignore-scripts "$@"; }
 
@@ -126,7 +127,7 @@ kafka_jars() {
 
 airflow_examples() {
   "$python" -m pip download -q --no-deps --only-binary :all: -d "$folder" apache-airflow-core==3.3.2 &&
-    python3 -m zipfile -e "$folder"/apache_airflow_core-*.whl "$folder"
+    "$python" -m zipfile -e "$folder"/apache_airflow_core-*.whl "$folder"
 }
 
 node_red_examples() (cd "$folder" && tar -xzf "$(npm pack --silent @node-red/nodes@4.1.18)" package/examples)

@@ -1,4 +1,4 @@
-"""Writes the samples of the given feature levels, each with the code of its commit.
+"""Writes the samples of the given feature levels, each with the code and libraries of its commit.
 
 python -m tests.stored_data.generate 18 19 functions-20
 """
@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from benchmarks.history import source_of, versions
+from benchmarks.history import python_of, source_of, versions
 from node.identity.master_keys import new_key_text
 from tests.stored_data import contents, functions, samples
 from tests.support.nodes.node_process import ROOT, NodeProcess
@@ -41,6 +41,7 @@ def generate(kind: str, level: int, work: Path) -> None:
         if level >= 19:  # OpenSSL reads the real clock, so it would reject the certificate of a second node.
             options += ["--region", "eu", "--home", "eu", "--insecure"]
         node = NodeProcess(folder / "data", *options, env=env)
+        node.program = (python_of(version.commit), "-m", "cli.main")
         node.cwd, node.log_path = work, work / "node.log"
         if level >= 13 and kind == "level":
             node.options += contents.SHORT_HISTORY

@@ -20,7 +20,7 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 @pytest.mark.parametrize(
     ("configured", "prefix", "debug", "fast"),
     [
-        ("'--prefix=/root/.pyenv/versions/3.11.7' '--enable-shared'", "/root/.pyenv/versions/3.11.7", False, False),
+        ("'--prefix=/root/.pyenv/versions/3.15.1' '--enable-shared'", "/root/.pyenv/versions/3.15.1", False, False),
         ("'--enable-shared' '--prefix=/usr' '--with-computed-gotos'", "/usr", False, True),  # Debian
         ("'--enable-loadable-sqlite-extensions' '--enable-optimizations' '--with-lto'", "/usr/local", False, True),
         ("", "/usr/local", False, False),
@@ -36,9 +36,10 @@ def test_a_python_that_was_compiled_without_optimisation_is_slow(
 @pytest.mark.parametrize(
     ("pythons", "asked", "taken"),
     [
-        ({"python3.11": "1 /slow/3.11", "python3.12": "0 /good/3.12", "python3": "0 /good/3"}, "", "/good/3.12"),
-        ({"python3.11": "1 /slow/3.11", "python3": "2 /no/venv"}, "", "/slow/3.11"),
-        ({"python3.11": "0 /good/3.11"}, "/mine", "/mine"),
+        ({"python3.15": "1 /slow/3.15", "python3": "0 /good/3"}, "", "/good/3"),
+        ({"python3.15": "0 /good/3.15", "python3": "0 /good/3"}, "", "/good/3.15"),
+        ({"python3.15": "1 /slow/3.15", "python3": "2 /no/venv"}, "", "/slow/3.15"),
+        ({"python3.15": "0 /good/3.15"}, "/mine", "/mine"),
         ({"python3": ""}, "", ""),
     ],
 )  # fmt: skip
@@ -96,3 +97,16 @@ def test_a_virtualenv_whose_python_is_missing_is_recreated(tmp_path: Path) -> No
     assert done.returncode == 0, done.stderr
     assert subprocess.run([venv / "bin" / "python", "-c", ""]).returncode == 0
     assert not (venv / ".ready-to-run").exists()
+
+
+@pytest.mark.parametrize("stamp", [".ready-to-run", ".ready-to-test"])
+def test_a_virtualenv_of_an_older_python_is_refused_with_the_command_that_removes_it(
+    tmp_path: Path, stamp: str
+) -> None:
+    python = tmp_path / "bin" / "python"
+    python.parent.mkdir()
+    python.write_text('#!/bin/sh\n[ "$1" != --version ] || echo Python 3.11.2\n')
+    python.chmod(0o755)
+    command = ["make", f"VENV={tmp_path}", f"{tmp_path}/{stamp}"]
+    done = subprocess.run(command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True)
+    assert (done.returncode, "3.11.2" in done.stdout, f"rm -r {tmp_path}" in done.stdout) == (2, True, True)

@@ -1,4 +1,4 @@
-"""Installs and runs the output of `make dist` with common tools, on each Python version of this machine.
+"""Installs and runs the output of `make dist` with common tools.
 
 Dependencies come from the package registry or from uv's cache.
 """
@@ -19,6 +19,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from benchmarks.history import released_python
 from node.identity.master_keys import new_key_text
 from tests.support.nodes import single_file
 from tests.support.nodes.node_process import ROOT, NodeProcess
@@ -51,15 +52,6 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
         pytest.skip("the package registry does not answer")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-def interpreter(version: str) -> Path:
-    """Return a Python interpreter of this version, or skip the test if none is installed."""
-    found = [Path(path) for path in [shutil.which(f"python{version}")] if path]
-    for path in found + sorted(Path.home().glob(f".pyenv/versions/{version}.*/bin/python{version}")):
-        if subprocess.run([path, "-c", ""], capture_output=True).returncode == 0:
-            return path
-    pytest.skip(f"Python {version} is not installed")
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +90,7 @@ def assert_it_works(program: tuple[str | Path, ...], folder: Path, *options: str
 
 def test_pip_installs_the_wheel(dist: Path, tmp_path: Path) -> None:
     python = tmp_path / "venv" / "bin" / "python"
-    run(*UV, "venv", "-q", "--seed", "--python", interpreter("3.12"), tmp_path / "venv")
+    run(*UV, "venv", "-q", "--seed", "--python", sys.executable, tmp_path / "venv")
     locked = ("--require-hashes", "-r", ROOT / "requirements-release.lock")
     run(*UV, "pip", "install", "-q", "--python", python, *locked)
     [wheel] = dist.glob("thaiyyal_node-*.whl")
@@ -108,7 +100,7 @@ def test_pip_installs_the_wheel(dist: Path, tmp_path: Path) -> None:
 
 def test_uv_installs_the_source_archive_with_the_otel_extra(dist: Path, tmp_path: Path) -> None:
     python = tmp_path / "venv" / "bin" / "python"
-    run(*UV, "venv", "-q", "--python", interpreter("3.13"), tmp_path / "venv")
+    run(*UV, "venv", "-q", "--python", sys.executable, tmp_path / "venv")
     [source] = dist.glob("*.tar.gz")
     lock = ("-c", ROOT / "requirements.lock")
     run(*UV, "pip", "install", "-q", "--python", python, *lock, f"thaiyyal-node[otel] @ {source.as_uri()}")
@@ -119,7 +111,7 @@ def test_the_zip_application_needs_only_python_and_matches_its_sbom(dist: Path, 
     [file] = dist.glob("*.pyz")
     assert os.access(file, os.X_OK)
     (tmp_path / "own_steps.py").write_text("")
-    assert_it_works((interpreter("3.11"), "-S", file), tmp_path, "--load", "own_steps")
+    assert_it_works((sys.executable, "-S", file), tmp_path, "--load", "own_steps")
     [release], running = dist.glob("thaiyyal-node-[0-9]*.cdx.json"), tmp_path / "node.cdx.json"
     run(ROOT / "build" / "sbom" / "bin" / "python", "-c", VALIDATE, running, *dist.glob("*.cdx.json"))
     assert release.name in (dist / "SHA256SUMS").read_text()
@@ -130,6 +122,16 @@ def test_the_zip_application_needs_only_python_and_matches_its_sbom(dist: Path, 
     assert packages_in(json.loads(running.read_bytes())) == listed
 
 
+def test_an_older_python_is_told_which_one_is_needed(dist: Path, tmp_path: Path) -> None:
+    [file], python = dist.glob("*.pyz"), released_python()
+    for arguments in ((file,), ("-m", "cli.main")):
+        done = subprocess.run(
+            [python, "-B", *arguments], cwd=ROOT, env={"SHIV_ROOT": tmp_path}, capture_output=True, text=True
+        )
+        [line] = done.stderr.splitlines()
+        assert (done.returncode, "Python 3.15" in line) == (1, True)
+
+
 @pytest.fixture
 def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Yield a folder for the single-file executable that other users can enter, with another Python's
@@ -138,12 +140,12 @@ def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="thaiyyal file ") as name:
         folder = Path(name).resolve()
         folder.chmod(0o755)
-        for theirs in ("theirs", ".local/lib/python3.13/site-packages"):
+        for theirs in ("theirs", ".local/lib/python3.15/site-packages"):
             (folder / theirs).mkdir(parents=True)
         for module in (
             "theirs/click.py",
             "theirs/ssl.py",
-            ".local/lib/python3.13/site-packages/usercustomize.py",
+            ".local/lib/python3.15/site-packages/usercustomize.py",
         ):
             (folder / module).write_text("raise SystemExit('of another Python')")
         (folder / "theirs" / "own_steps.py").write_text(single_file.STEPS)

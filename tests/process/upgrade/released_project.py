@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from contextlib import chdir
 from pathlib import Path
 
@@ -52,7 +51,7 @@ def apply(node: NodeProcess, folder: Path) -> None:
     with chdir(folder):
         files = {"steps/sums.py": STEPS, "workflows/code.py": CODE, "workflows/graph.json": GRAPH}
         write({"thaiyyal.toml": 'name = "sums"', **files})
-    command = [sys.executable, "-m", "cli.main", "apply", str(folder), "--node", node.address]
+    command = [*node.program, "apply", str(folder), "--node", node.address]
     subprocess.run(command, cwd=node.cwd, env=node.env, timeout=3 * DEADLINE_S, check=True)
 
 

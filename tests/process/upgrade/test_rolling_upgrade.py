@@ -1,6 +1,6 @@
 """The last release and the current code work in one cluster, which is upgraded node by node under load.
 
-The code of the release comes from git history, and runs with the libraries of the current environment.
+The code of the release comes from git history, and runs on an older Python with its own locked libraries.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
+from benchmarks.history import LAST_RELEASE, PACKAGES, python_of, source_of
 from cli.common import exits
 from node.coordinator.state.feature_levels import LEVEL
 from tests.process.upgrade import released_project
@@ -56,10 +56,11 @@ class Release:
     code: Path
     empty: Path
     used: Path
+    python: str | Path = sys.executable
 
     def run(self, node: NodeProcess) -> NodeProcess:
         """Make the node run this release from its next start, with the checkout off its import path."""
-        node.cwd = self.empty
+        node.program, node.cwd = (self.python, "-m", "cli.main"), self.empty
         node.env = {
             **os.environ,
             "PYTHONPATH": str(self.code),
@@ -78,7 +79,7 @@ class Release:
 
 def upgrade(node: NodeProcess) -> NodeProcess:
     """Make the node run the checkout from its next start."""
-    node.cwd = ROOT
+    node.program, node.cwd = (sys.executable, "-m", "cli.main"), ROOT
     node.env = dict(os.environ)
     return node
 
@@ -89,7 +90,9 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Release]:
     used = (
         tmp_path_factory.getbasetemp() / "used"
     )  # Test files share this folder, so the code is compiled once.
-    release = Release(source_of(LAST_RELEASE), tmp_path_factory.mktemp("empty"), used)
+    release = Release(
+        source_of(LAST_RELEASE), tmp_path_factory.mktemp("empty"), used, python_of(LAST_RELEASE)
+    )
     yield release
     release.check_used()
 
@@ -254,7 +257,7 @@ def test_the_commands_of_the_release_work_and_an_upgrade_can_be_undone_at_the_sa
     environment = node.env
 
     def old_command(*arguments: str) -> str:
-        command = [sys.executable, "-m", "cli.main", *arguments, "--node", node.address]
+        command = [release.python, "-m", "cli.main", *arguments, "--node", node.address]
         return subprocess.check_output(command, cwd=release.empty, env=environment, text=True, timeout=60)
 
     try:
