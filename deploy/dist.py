@@ -209,7 +209,7 @@ def _environment(folder: Path, lock: Path) -> Path:
 _CHECK_PYTHON: Final = """import sys
 if "%d.%d" % sys.version_info[:2] != "{python}":
     sys.exit("This file of Thaiyyal Node needs Python {python}, but %s is %s. Run: python{python} %s"
-             % (sys.executable, sys.version.split()[0], sys.argv[0]))
+             % (sys.executable, sys.version.split()[0], archive))
 """
 
 

@@ -56,7 +56,7 @@ def test_every_locked_package_installs_on_the_oldest_python_that_the_project_all
     checked, too_new = 0, []
     for name in pins("requirements.lock"):
         try:
-            wanted = metadata(name)["Requires-Python"]
+            wanted = metadata(name).get("Requires-Python")
         except PackageNotFoundError:  # for another platform or version of Python
             continue
         checked += 1
