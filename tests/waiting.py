@@ -15,6 +15,7 @@ import inspect
 import time
 from collections.abc import Callable
 from typing import Any, Final
+from urllib.error import HTTPError
 
 DEADLINE_S: Final = 120.0
 ANALYTICS_WAIT_S: Final = 25.0
@@ -32,6 +33,8 @@ def eventually(
                 return last
         except Exception as error:
             last = error
+            if isinstance(error, HTTPError):
+                error.close()  # It holds the open response.
         if time.monotonic() > deadline:
             raise _timed_out(what, timeout_s, last)
         time.sleep(every_s)

@@ -31,7 +31,7 @@ def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Run
             shutil.copy(APPS / application.name, application)
             service = children.start(
                 "service",
-                *(_node_js(installed), application, str(service_port)),
+                *("node", application, str(service_port)),
                 environment={"NODE_ENV": "production"},
             )
             await children.listening(service_port)
@@ -68,12 +68,6 @@ def _start(nodes: int) -> Callable[[Path, Path], AbstractAsyncContextManager[Run
 def _program(installed: Path) -> Path:
     package = f"restate-server-linux-{ARCHITECTURES[platform.machine()]}"
     return installed / "node_modules/@restatedev" / package / "bin/restate-server"
-
-
-def _node_js(installed: Path) -> Path | str:
-    """Return the Node.js executable. Restate's SDK needs version 22 or newer."""
-    own = installed / "node_modules/.bin/node"
-    return own if own.exists() else "node"
 
 
 def _cluster(fabric: list[int]) -> Mapping[str, str]:

@@ -1,14 +1,12 @@
-// Prints every execution that changes, and resumes after a node restarts or fails. To run it:
-//   npm install graphql graphql-ws ws
+// Prints every execution that changes, and resumes after a node restarts or fails. To run it with Node.js 26:
+//   npm install graphql graphql-ws
 //   THAIYYAL_NODE=one:7410,two:7410 THAIYYAL_API_TOKEN=… node follow.mjs
 import { createClient } from "graphql-ws";
-import WebSocket from "ws";
 
 const nodes = process.env.THAIYYAL_NODE.split(",").map((node) => node.replace(/^(?:http(s?):\/\/)?/, "ws$1://"));
 let turn = 0, silence;
 const client = createClient({
   url: () => `${nodes[turn++ % nodes.length]}/v1/graphql`,
-  webSocketImpl: WebSocket,
   connectionParams: { Authorization: `Bearer ${process.env.THAIYYAL_API_TOKEN}` },
   retryAttempts: Infinity,
   retryWait: () => new Promise((resolve) => setTimeout(resolve, 1000)),

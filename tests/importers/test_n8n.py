@@ -24,7 +24,7 @@ CASES, ANSWERS = data("cases"), data("answers")
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 with_n8n = pytest.mark.skipif(
     not IS_SOAK or POSTGRES is None or not shutil.which("npm"),
-    reason="with THAIYYAL_SOAK=1, Node.js from 20.19 and PostgreSQL",
+    reason="with THAIYYAL_SOAK=1, Node.js 26 and PostgreSQL",
 )
 
 

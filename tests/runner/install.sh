@@ -27,7 +27,7 @@ install_program() {
   mariadb) debian mariadb-server-core mariadb-client-core ;;
   nginx) debian nginx-light ;;
   node-red-examples) once node-red-examples node_red_examples ;;
-  oidc-provider) once oauth npm_package oidc-provider@9.16.1 ;;
+  oidc-provider) once oauth npm_package oidc-provider@9.17.0 ;;
   ollama) once ollama conda_environment 'ollama=0.24.0=cpu*' && once gguf python_packages gguf==0.19.0 ;;
   old-sqlite) once sqlite-3.26 conda_environment sqlite=3.26.0 ;; # The version of RHEL 8.
   pm4py) once pm4py python_packages pm4py==2.7.23.11 polars==2.2.0 && once logs npm_package pm4js@0.0.28 ;;

@@ -45,6 +45,26 @@ def test_a_token_is_shown_once_works_for_login_and_can_be_revoked(
     expect(stranger.get_by_label("API token")).to_be_visible()
 
 
+def test_only_a_cluster_admin_creates_a_token_that_deploys_code_and_is_warned(
+    people: TenantUsers, page: playwright.Page
+) -> None:
+    ann = people.page("ann")
+    ann.goto("/#/access?new=token")
+    expect(ann.get_by_label("Name")).to_be_visible()
+    expect(ann.get_by_label("Deploy Python code")).to_have_count(0)
+    ann.get_by_role("button", name="Close").click()
+
+    page.goto("/#/access?new=token")
+    page.get_by_label("Name").fill("deployer")
+    page.get_by_label("Deploy Python code").check()
+    page.get_by_role("button", name="Create token", exact=True).click()
+    with page.context.expect_page() as manual:
+        page.get_by_role("dialog").get_by_role("alert").get_by_role("link").click()
+    expect(manual.value.get_by_role("main")).to_contain_text("--runner-user")
+    page.get_by_role("button", name="Close").click()
+    expect(page.locator(".tokens .extent .row", has_text="deployer")).to_contain_text("deploys code")
+
+
 def test_a_link_opens_the_token_dialog_only_for_those_who_manage_access(people: TenantUsers) -> None:
     ann, fay = people.page("ann"), people.page("fay")
     dialog = ann.get_by_role("dialog", name="Create API token")

@@ -105,7 +105,7 @@ def test_the_extension_describes_what_the_adapter_takes() -> None:
 def test_vsce_packs_the_extension(tmp_path: Path) -> None:
     folder = shutil.copytree(EXTENSION, tmp_path / "vscode")
     subprocess.run(
-        ["npm", "install", "--prefix", tmp_path / "vsce", "--ignore-scripts", "@vscode/vsce@3"], check=True
+        ["npm", "install", "--prefix", tmp_path / "vsce", "--ignore-scripts", "@vscode/vsce@4"], check=True
     )
     vsce = tmp_path / "vsce/node_modules/.bin/vsce"
     subprocess.run(

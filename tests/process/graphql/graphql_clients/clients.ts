@@ -7,7 +7,6 @@ import { getOperationAST, print } from "graphql";
 import * as sse from "graphql-sse";
 import * as ws from "graphql-ws";
 import { Observable, from, map } from "rxjs";
-import WebSocket from "ws";
 import { headers, url } from "./node.js";
 
 /** The `data` of each answer. It completes or fails as the library says that the operation has. */
@@ -15,8 +14,6 @@ export type Run = <Data, Variables extends Record<string, unknown>>(
   document: TypedDocumentNode<Data, Variables>,
   variables: NoInfer<Variables>,
 ) => Observable<Data>;
-
-Object.assign(globalThis, { WebSocket }); // Apollo's link wants it there, as browsers and Node.js 22 have it
 
 const atOnce = async () => {}; // in place of pauses of seconds between the five attempts
 const kindOf = (document: TypedDocumentNode<any, any>) => getOperationAST(document)!.operation;

@@ -176,9 +176,9 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
     <Dialog title="Create API token" onClose={onClose} wide={!!text}>
       {text ? (
         <>
+          <DeployWarnings notes={notes} />
           <p>Copy the token for {name.trim()} now. You will not be able to see it again.</p>
           <pre className="command">{text}</pre>
-          <DeployWarnings notes={notes} />
           <footer>
             <CopyButton text={text} label="Copy token" />
           </footer>
@@ -219,7 +219,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
               label="Deploy Python code"
               value={deploys}
               onChange={setDeploys}
-              hint="Without the sandbox, that code can read other tenants' data and the nodes' keys."
+              hint="Adds the code:deploy permission. Without the sandbox, deployed code can read other tenants' data and the nodes' keys."
             />
           )}
           <footer>

@@ -188,8 +188,10 @@ function Reasons({
     (execution.status === "running" || (isCleaning && execution.status !== "paused"))
   )
     return onlyNotes
+  const isHealthy =
+    execution.status === "running" && !isInDoubt && !refusals.length && causes.every(runsAsUsual)
   return (
-    <div className="why" role="status" aria-label="Wait reasons">
+    <div className={isHealthy ? "why good" : "why"} role="status" aria-label="Wait reasons">
       <CircleHelp size={16} aria-hidden="true" />
       <ul>
         {text !== "in progress" && text && (
@@ -224,12 +226,13 @@ function Reasons({
               {isBreakpointReason(reason) ? keyOf(reason.step, reason.path) : reason.step}
             </button>{" "}
             <Masked text={describeReason(reason)} />{" "}
+            <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
             {reason.heartbeat && (
-              <em>
-                <Masked text={describeHeartbeat(reason.heartbeat)} />{" "}
+              // A screen reader would otherwise announce every heartbeat.
+              <em className="heartbeat" aria-live="off">
+                <Masked text={describeHeartbeat(reason.heartbeat)} />
               </em>
             )}
-            <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
           </li>
         ))}
         {inDoubt}
