@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NoReturn
 
 import pytest
+
+from thaiyyal.contract.lazy_names import signature_of
 
 
 def fail(message: str) -> NoReturn:
@@ -54,7 +55,7 @@ class Mock:
         if not callable(outcome):
             return outcome
         try:
-            signature = inspect.signature(outcome)
+            signature = signature_of(outcome)
         except TypeError, ValueError:  # Some built-in types have no signature.
             return outcome(**call.arguments)
         takes_all = any(each.kind is each.VAR_KEYWORD for each in signature.parameters.values())

@@ -40,6 +40,7 @@ from pytest_thaiyyal.world import World, complete
 from thaiyyal import step_types, workflows
 from thaiyyal.contract.existing_connections import ConnectionCall
 from thaiyyal.contract.invocation import call_step, step_result
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
@@ -360,7 +361,7 @@ def _child_arguments(workflow_id: str, inputs: dict[str, Any]) -> dict[str, Any]
 @cache
 def _argument_reader(function: Callable[..., Any]) -> Callable[..., dict[str, Any]]:
     """Return a function with the same signature that returns its arguments by name, with defaults and without `ctx`."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
 
     @wraps(function)
     def read(*args: Any, **kwargs: Any) -> dict[str, Any]:

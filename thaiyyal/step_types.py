@@ -39,6 +39,8 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, overload
 
+from thaiyyal.contract.lazy_names import signature_of
+
 if TYPE_CHECKING:
     from thaiyyal.contract.certificates import StepCertificate
 
@@ -352,7 +354,7 @@ def describe(
     input_field, input_optional = "", False
     required: list[str] = []
     optional: list[str] = []
-    for position, parameter in enumerate(inspect.signature(function).parameters.values()):
+    for position, parameter in enumerate(signature_of(function).parameters.values()):
         if parameter.kind is parameter.VAR_POSITIONAL:
             takes_others = True
         elif parameter.kind is parameter.VAR_KEYWORD:
@@ -403,12 +405,12 @@ def describe(
 
 def _is_first_positional_only(function: Callable[..., Any]) -> bool:
     """Return whether the first parameter is positional-only, in which case `**fields` may contain its name."""
-    first = next(iter(inspect.signature(function).parameters.values()))
+    first = next(iter(signature_of(function).parameters.values()))
     return first.kind is first.POSITIONAL_ONLY
 
 
 def _named_before_others(function: Callable[..., Any]) -> str | None:
-    for position, parameter in enumerate(inspect.signature(function).parameters.values()):
+    for position, parameter in enumerate(signature_of(function).parameters.values()):
         if position > 0 and parameter.kind is parameter.POSITIONAL_OR_KEYWORD:
             return parameter.name
     return None

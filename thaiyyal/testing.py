@@ -25,6 +25,7 @@ from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_trigger, run_step_function, validate_yielded
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.meters import add_metered
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
@@ -211,7 +212,7 @@ async def reading(
         ctx=ctx or TriggerContext(),
     )
     reader = Reading(position)
-    task = asyncio.create_task(reader._read(events, "position" in inspect.signature(function).parameters))
+    task = asyncio.create_task(reader._read(events, "position" in signature_of(function).parameters))
     try:
         yield reader
     finally:

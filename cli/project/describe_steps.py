@@ -70,7 +70,7 @@ def _describe(folder: str, advice: str, modules: tuple[str, ...]) -> dict[str, A
             errors.append(
                 (*place, f"{type(error).__name__}: {text}{_import_hint(place[0], folder, advice, error)}")
             )
-    if errors := errors or list(_missing_in_functions(folder, advice)):
+    if errors := errors or list(_missing_deferred_imports(folder, advice)):
         return {"errors": errors}
     try:
         return describe_all()
@@ -85,20 +85,29 @@ def _describe(folder: str, advice: str, modules: tuple[str, ...]) -> dict[str, A
         return {"errors": [(*next(iter(places), ("", 0)), str(error))]}
 
 
-def _missing_in_functions(folder: str, advice: str) -> Iterator[tuple[str, int, str]]:
-    """Yield an error for each unconditional import in a function that would fail when the function is called."""
+def _missing_deferred_imports(folder: str, advice: str) -> Iterator[tuple[str, int, str]]:
+    """Yield an error for each lazy import, and each unconditional one in a function, that would fail later."""
+    imported = {getattr(getattr(each, "__spec__", None), "origin", "") for each in list(sys.modules.values())}
     for file in sorted(glob.glob(f"{glob.escape(folder)}/**/*.py", recursive=True)):
-        if file.startswith(f"{folder}/steps/"):  # All its files are uploaded, whether or not they are used.
-            continue
-        nodes: Iterator[ast.AST] = iter(())
+        tree = ast.Module([], [])
         with suppress(SyntaxError, ValueError), open(file, "rb") as source:
-            nodes = ast.walk(ast.parse(source.read()))
-        functions = (each for each in nodes if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef))
-        for node in (statement for each in functions for statement in each.body):
+            tree = ast.parse(source.read())
+        deferred = [*tree.body] if file in imported else []
+        if not file.startswith(
+            f"{folder}/steps/"
+        ):  # All its files are uploaded, whether or not they are used.
+            functions = (
+                each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef)
+            )
+            deferred += [statement for each in functions for statement in each.body]
+        for node in deferred:
             names = [each.name for each in node.names] if isinstance(node, ast.Import) else []
             names += [node.module or ""] if isinstance(node, ast.ImportFrom) and not node.level else []
             for name in (each.partition(".")[0] for each in names):
-                if name not in sys.stdlib_module_names and importlib.util.find_spec(name) is None:
+                if (
+                    name not in sys.stdlib_module_names | sys.modules.keys()
+                    and importlib.util.find_spec(name) is None
+                ):
                     yield file, node.lineno, f"No module named {name!r}; {advice}"
 
 

@@ -30,6 +30,7 @@ class SourceFiles:
     """Collects the files of a package. `contents` has them by their path below `root`, such as `steps/orders.py`.
 
     `imports_libraries` says whether any file imports a module that is neither local nor always available.
+    `lazy_modules` names the local modules that are imported with `lazy import`. They may declare steps or workflows.
     data_files.py fills the rest: `used` names the data files that the code uses, `left_out` says why some are not in
     the package, and `watched` has the other paths whose change can add or remove one.
     """
@@ -38,6 +39,7 @@ class SourceFiles:
         self.root = root
         self.contents: dict[str, bytes] = {}
         self.imports_libraries = False
+        self.lazy_modules: set[str] = set()
         self.size = 0
         self.used: set[str] = set()
         self.left_out: dict[str, str] = {}
@@ -53,10 +55,11 @@ class SourceFiles:
             self.store(name, content := read_file(path))
             package = PurePosixPath(name).parent.parts
             waiting += self._files_of(package)
-            for module in _imported_modules(package, content):
+            for module, is_lazy in _imported_modules(package, content):
                 if module[0] not in _ALWAYS_AVAILABLE:
                     waiting += (found := self._files_of(module))
                     self.imports_libraries |= not found
+                    self.lazy_modules.update(module_name(self.root, each) for each in found if is_lazy)
 
     def store(self, name: str, content: bytes) -> None:
         """Add one file. Raises `StepsInvalid` if the package becomes too large."""
@@ -108,17 +111,22 @@ def module_name(root: Path, path: Path) -> str:
     return ".".join(parts).removesuffix(".__init__")
 
 
-def _imported_modules(package: Sequence[str], content: bytes) -> Iterator[Sequence[str]]:
-    """Yield the parts of each dotted name that a file of `package` imports. The last part need not be a module."""
-    nodes: Iterator[ast.AST] = iter(())
+def _imported_modules(package: Sequence[str], content: bytes) -> Iterator[tuple[Sequence[str], bool]]:
+    """Yield the parts of each dotted name that a file of `package` imports, and whether the import may be lazy.
+
+    The last part need not be a module.
+    """
+    tree = ast.Module([], [])
     with suppress(SyntaxError, ValueError, RecursionError, MemoryError), warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        nodes = ast.walk(ast.parse(content))  # Errors are reported when the file is imported.
-    for node in nodes:
+        tree = ast.parse(content)  # Errors are reported when the file is imported.
+    listed = tree.body if b"__lazy_modules__" in content else []
+    for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            yield from (each.name.split(".") for each in node.names)
+            names = [each.name.split(".") for each in node.names]
         elif isinstance(node, ast.ImportFrom):
             base = package[: max(len(package) + 1 - node.level, 0)] if node.level else ()
-            yield from (
-                (*base, *filter(None, (node.module or "").split(".")), each.name) for each in node.names
-            )
+            names = [[*base, *filter(None, (node.module or "").split(".")), each.name] for each in node.names]
+        else:
+            continue
+        yield from ((each, bool(node.is_lazy) or node in listed) for each in names)

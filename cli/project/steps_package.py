@@ -83,7 +83,7 @@ class CodePackage:
             package,
             digest,
             dependencies,
-            tuple(modules),
+            (*modules, *sorted(sources.lazy_modules.difference(modules))),
             files,
             sources.left_out,
             sources.watched,

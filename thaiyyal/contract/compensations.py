@@ -15,6 +15,7 @@ from typing import Any, Final, Union
 from thaiyyal import step_types
 from thaiyyal.contract.conversion import ConversionError, dump, hints_of, is_same, load
 from thaiyyal.contract.conversion.shapes import JSON_SCALARS, shape_of
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.step_types import UserStepType
 
 # The engine accepts undeclared fields that start with an underscore, and no parameter has a dot in its name.
@@ -98,7 +99,7 @@ def as_annotated(value: Any, write: UserStepType | None, undo: UserStepType, nam
 @cache
 def parameters_of(step: UserStepType | None) -> dict[str, inspect.Parameter]:
     """Return the parameters of a step that a call can name."""
-    parameters = inspect.signature(step.function).parameters.values() if step else ()
+    parameters = signature_of(step.function).parameters.values() if step else ()
     return {
         each.name: each
         for each in parameters
@@ -118,5 +119,5 @@ def annotation_of(step: UserStepType | None, name: str) -> Any:
     if step is None:
         return Any
     if name != "return" and name not in parameters_of(step):
-        name = list(inspect.signature(step.function).parameters)[-1] if step.takes_fields else ""
+        name = list(signature_of(step.function).parameters)[-1] if step.takes_fields else ""
     return hints_of(step.function).get(name, Any)

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Any, ClassVar, Final, Protocol, dataclass_transform
 from urllib.parse import urlsplit
 
+from thaiyyal.contract.lazy_names import annotations_of
 from thaiyyal.step_types import NAME_PATTERN, StepFailed, StepTypeError
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}
@@ -69,7 +70,7 @@ class Connection:
     def __init_subclass__(cls, *, name: str = "") -> None:
         own = [
             field
-            for field, hint in inspect.get_annotations(cls).items()
+            for field, hint in annotations_of(cls).items()
             if not field.startswith("_") and "ClassVar" not in str(hint)
         ]
         if taken := [field for field in own if hasattr(Connection, field)]:

@@ -14,6 +14,7 @@ from thaiyyal import step_types, workflows
 from thaiyyal.contract import connections, triggers
 from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import Docstring, read_docstring
+from thaiyyal.contract.lazy_names import annotations_of, signature_of
 from thaiyyal.contract.type_hints import MISSING, AnnotationReader, Json, has_flag, public_default
 from thaiyyal.step_types import StepTypeError, UserStepType
 
@@ -55,7 +56,7 @@ def describe_step(declared: UserStepType) -> Json:
     named = [name for name in (declared.input_field, *declared.fields_named) if name]
     try:
         docstring, fields = describe_parameters(declared.function, named)
-        returned = inspect.signature(declared.function).return_annotation
+        returned = signature_of(declared.function).return_annotation
         result = AnnotationReader(annotation_namespace(declared.function)).schema(returned)
     except Exception, SystemExit:
         docstring, fields, result = Docstring(), {name: {} for name in named}, {}
@@ -78,7 +79,7 @@ def describe_step(declared: UserStepType) -> Json:
 
 def describe_trigger(declared: triggers.Trigger) -> Json:
     """Describe a trigger. Its fields are its parameters, except for those that the node fills."""
-    parameters = inspect.signature(declared.function).parameters
+    parameters = signature_of(declared.function).parameters
     docstring, fields = describe_parameters(declared.function, parameters.keys() - set(triggers.GIVEN))
     return {
         "does": docstring.summary,
@@ -104,7 +105,7 @@ def describe_connection(kind: type[Connection]) -> Json:
         if has_flag(field, "x-secret"):
             field["x-secret"] = True
             field.pop("default", None)
-        elif "Secret" in str(hint):
+        elif "Secret" in re.sub(r"owner=<class '.*?'>", "", str(hint)):  # A `ForwardRef` names its class.
             raise StepTypeError(
                 f"connection {kind.type_name}: annotate {name} with thaiyyal.Secret, not {hint}"
             )
@@ -143,8 +144,8 @@ def check_for_package(name: str, described: Json) -> None:
 def connection_fields(kind: type[Connection]) -> Iterator[tuple[str, Any, type]]:
     """Yield the name, annotation and declaring class of each field of a connection type."""
     for name in kind.field_names:
-        owner = next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
-        yield name, inspect.get_annotations(owner)[name], owner
+        owner = next(base for base in kind.__mro__ if name in annotations_of(base))
+        yield name, annotations_of(owner)[name], owner
 
 
 def annotation_namespace(owner: Any) -> Mapping[str, Any]:
@@ -171,7 +172,7 @@ def describe_parameters(called: Any, named: Collection[str]) -> tuple[Docstring,
     """Return a function's docstring, and the schemas of the named parameters."""
     function, names = _unwrap(called), annotation_namespace(called)
     docstring = read_docstring(inspect.getdoc(function) or "")
-    parameters = inspect.signature(called).parameters.items()
+    parameters = signature_of(called).parameters.items()
     return docstring, {
         name: _field_schema(each, function, names, docstring) for name, each in parameters if name in named
     }

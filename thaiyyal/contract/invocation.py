@@ -18,6 +18,7 @@ from thaiyyal.contract.conversion.shapes import resolved
 from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.existing_connections import ConnectionCaller, ExistingConnection
 from thaiyyal.contract.introspection import connection_fields
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.triggers import Event, Progress, Trigger, position_bytes_max
 from thaiyyal.contract.unfinished_calls import UnfinishedCalls
 from thaiyyal.step_types import StepContext, StepFailed, UserStepType
@@ -106,7 +107,7 @@ def call_trigger(
 
     `given` holds `connection` and the other parameters that are not fields.
     """
-    accepted = inspect.signature(function).parameters
+    accepted = signature_of(function).parameters
     named = _load_fields(_converted_parameters(function), fields) | {
         name: each for name, each in given.items() if name in accepted
     }
@@ -119,10 +120,10 @@ async def list_partitions(
     """Return the partition names of a trigger, or `[""]` if it is not partitioned."""
     if declared.partitions is None:
         return [""]
-    parameters = inspect.signature(declared.function).parameters
+    parameters = signature_of(declared.function).parameters
     named = {name: each.default for name, each in parameters.items() if each.default is not each.empty}
     named |= _load_fields(_converted_parameters(declared.function), fields) | {"connection": connection}
-    accepted = inspect.signature(declared.partitions).parameters
+    accepted = signature_of(declared.partitions).parameters
     found = await declared.partitions(**{name: each for name, each in named.items() if name in accepted})
     names = list(dict.fromkeys(map(str, found)))
     if len(names) > partitions_max or any(len(name) > partition_chars_max for name in names):
@@ -183,7 +184,7 @@ def _load(data: Any, hint: Any, name: str, *, strict: bool = True) -> Any:
 
 @cache
 def _others_hint(function: Callable[..., Any]) -> Any:
-    parameters = inspect.signature(function).parameters.values()
+    parameters = signature_of(function).parameters.values()
     return next((hints_of(function)[each.name] for each in parameters if each.kind is each.VAR_KEYWORD), Any)
 
 

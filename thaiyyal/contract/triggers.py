@@ -21,6 +21,7 @@ from dataclasses import KW_ONLY, dataclass
 from types import MappingProxyType
 from typing import Any, Final
 
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.step_types import NAME_PATTERN, StepTypeError
 
 position_bytes_max: Final = 4096
@@ -129,7 +130,7 @@ def trigger[F: Callable[..., Any]](name: str, /, *, partitions: Partitions | Non
     def register(function: F) -> F:
         if not inspect.isasyncgenfunction(inspect.unwrap(function)):
             raise StepTypeError(f"trigger {name} must be an `async def` function that yields events")
-        parameters = inspect.signature(function).parameters
+        parameters = signature_of(function).parameters
         for each in parameters.values():
             if each.kind not in (each.KEYWORD_ONLY, each.POSITIONAL_OR_KEYWORD):
                 raise StepTypeError(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import builtins
 import collections.abc as abc
+import contextlib
 import dataclasses
 import datetime
 import decimal
@@ -15,7 +16,6 @@ import os
 import re
 import sys
 import textwrap
-import types
 import typing
 import uuid
 from collections.abc import Mapping
@@ -25,6 +25,7 @@ from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import read_docstring, shortened
 from thaiyyal.contract.existing_connections import ExistingConnection
 from thaiyyal.contract.fields import MARKUP_FLAGS, Code, Flag, Html, Secret
+from thaiyyal.contract.lazy_names import annotations_of, deferred_part
 
 Json = dict[str, Any]
 
@@ -87,11 +88,18 @@ class AnnotationReader:
 
     def evaluated(self, hint: Any, undefined: abc.Callable[[str], Any] = lambda name: Any) -> Any:
         """Evaluate an annotation if it is a string. Exceptions propagate."""
+        names = self._names
         for _ in range(3):  # a quoted annotation is quoted twice under postponed evaluation
+            if isinstance(hint, typing.ForwardRef) and getattr(hint, "__owner__", None) is not None:
+                with contextlib.suppress(Exception):  # Python itself has deferred it, and knows its scope.
+                    hint = hint.evaluate()
+                    continue
+                own = {each.__name__: each for each in getattr(hint.__owner__, "__type_params__", ())}
+                names = {**names, **own, **(hint.__extra_names__ or {})}
             if isinstance(hint, typing.ForwardRef):
                 hint = hint.__forward_arg__
             if isinstance(hint, str):
-                hint = eval(hint, {}, _FallbackNamespace(self._names, undefined))  # noqa: S307 - its module has already run here
+                hint = eval(hint, {}, _FallbackNamespace(names, undefined))  # noqa: S307 - its module has already run here
         return type(None) if hint is None else hint
 
     def _read(self, hint: Any, depth: int) -> Json:
@@ -100,21 +108,23 @@ class AnnotationReader:
             return self.schema(arguments[0], depth) | _metadata_schema(arguments[1:])
         if origin is typing.Literal:
             return _choices(arguments)
-        if origin in (typing.Union, types.UnionType):
-            members = [self.schema(argument, depth) for argument in arguments]
+        if origin is typing.Union:
+            members = [self.schema(argument, depth) for argument in union_members(hint)]
             union = _union(members)
             lost = [key for key in _FLAGS if has_flag(members, key) and not has_flag(union, key)]
             return union | dict.fromkeys(lost, True)
-        if origin in (typing.Required, typing.NotRequired, typing.Final):
+        if origin in (typing.Required, typing.NotRequired, typing.ReadOnly, typing.Final):
             return self.schema(arguments[0], depth)
         if isinstance(hint, typing.NewType):
             return self.schema(hint.__supertype__, depth)
-        if type(hint).__name__ == "TypeAliasType":
-            return self.schema(hint.__value__, depth + 1)
         kind = origin or hint
-        return self._class_schema(kind, arguments, depth) if isinstance(kind, type) else {}
+        if type(kind).__name__ == "TypeAliasType":
+            value = self.evaluated(deferred_part(kind, "value"))
+            return self.schema(bind_variables(value, variables_of(hint)), depth + 1)
+        return self._class_schema(kind, hint, depth) if isinstance(kind, type) else {}
 
-    def _class_schema(self, kind: type, arguments: tuple[Any, ...], depth: int) -> Json:
+    def _class_schema(self, kind: type, hint: Any, depth: int) -> Json:
+        arguments = typing.get_args(hint)
         if issubclass(kind, Connection):
             return {"type": "string", "x-connection": kind.type_name}
         if issubclass(kind, ExistingConnection):
@@ -122,7 +132,7 @@ class AnnotationReader:
         if issubclass(kind, enum.Enum):
             return {"type": "integer"} if issubclass(kind, enum.Flag) else _choices(tuple(kind))
         if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__"):
-            return self._record_schema(kind, depth)
+            return self._record_schema(kind, variables_of(hint), depth)
         if hasattr(kind, "model_validate") and "root" not in getattr(kind, "model_fields", ()):
             return {"type": "object"}  # Pydantic validates the fields itself.
         found = next((dict(schema) for base, schema in _BY_CLASS if issubclass(kind, base)), {})
@@ -139,21 +149,31 @@ class AnnotationReader:
             found["additionalProperties"] = values
         return found
 
-    def _record_schema(self, kind: type, depth: int) -> Json:
+    def _record_schema(self, kind: type, variables: dict[Any, Any], depth: int) -> Json:
         """Return the schema of a dataclass or a `TypedDict`."""
-        outer, self._names = self._names, vars(sys.modules.get(kind.__module__, builtins))
+        own = {each.__name__: each for each in kind.__type_params__}
+        outer, self._names = self._names, vars(sys.modules.get(kind.__module__, builtins)) | own
         try:
             texts = read_docstring(inspect.cleandoc(kind.__doc__ or "")).texts
             properties, required = {}, []
             for name, hint, default, is_required in self._members(kind):
                 description = {"description": texts[name]} if texts.get(name) else {}
-                properties[name] = (
-                    description | self.schema(hint, depth + 1) | public_default(name, default, kind)
-                )
+                schema = self._member_schema(hint, variables, depth)
+                properties[name] = description | schema | public_default(name, default, kind)
                 required += [name] if is_required else []
+            found = {"type": "object", "properties": properties} | (
+                {"required": required} if required else {}
+            )
+            if (extra := extra_items_of(kind)) not in (None, typing.Never):
+                found["additionalProperties"] = self._member_schema(extra, variables, depth) or True
         finally:
             self._names = outer
-        return {"type": "object", "properties": properties, **({"required": required} if required else {})}
+        return found
+
+    def _member_schema(self, hint: Any, variables: dict[Any, Any], depth: int) -> Json:
+        with contextlib.suppress(Exception, SystemExit):
+            hint = bind_variables(self.evaluated(hint), variables) if variables else hint
+        return self.schema(hint, depth + 1)
 
     def _members(self, kind: Any) -> abc.Iterator[tuple[str, Any, Any, bool]]:
         if dataclasses.is_dataclass(kind):
@@ -163,13 +183,47 @@ class AnnotationReader:
                 if member.init:
                     yield member.name, member.type, member.default if has_default else MISSING, is_required
             return
-        for name, hint in kind.__annotations__.items():
+        for name, hint in annotations_of(kind).items():
             # for string annotations, `__required_keys__` reflects only `total`
             text = getattr(hint, "__forward_arg__", "")
             is_required = "NotRequired[" not in text and (
                 "Required[" in text or name in kind.__required_keys__
             )
             yield name, hint, MISSING, is_required
+
+
+def union_members(union: Any) -> list[Any]:
+    """Return the members of a union without its sentinels, which only stand for an omitted argument."""
+    return [each for each in typing.get_args(union) if not isinstance(each, sentinel)]
+
+
+def variables_of(hint: Any) -> dict[Any, Any]:
+    """Return the value of each type variable of a generic class or alias: its argument, or else its default."""
+    variables = getattr(typing.get_origin(hint) or hint, "__parameters__", ())
+    found = dict(zip(variables, typing.get_args(hint), strict=False))
+    for each in variables[len(found) :]:
+        if isinstance(each, typing.TypeVar) and each.has_default():
+            found[each] = bind_variables(deferred_part(each, "default"), found)
+    return found
+
+
+def bind_variables(hint: Any, variables: dict[Any, Any]) -> Any:
+    """Replace the type variables in a hint."""
+    if isinstance(hint, typing.TypeVar):
+        return variables.get(hint, hint)
+    free = getattr(hint, "__parameters__", ()) if typing.get_origin(hint) else ()
+    return hint[tuple(variables.get(each, each) for each in free)] if free else hint
+
+
+def extra_items_of(kind: Any) -> Any:
+    """Return the type of the undeclared keys of a `TypedDict`: `Never` if it is closed, or None if it is open."""
+    if getattr(kind, "__closed__", None):
+        return typing.Never
+    extra = getattr(kind, "__extra_items__", typing.NoExtraItems)
+    if extra is not typing.NoExtraItems:
+        return type(None) if extra is None else extra
+    bases = (typing.get_origin(each) or each for each in getattr(kind, "__orig_bases__", ()))
+    return next(filter(None, map(extra_items_of, bases)), None)
 
 
 def has_flag(schema: Any, key: str) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from io import StringIO
@@ -12,6 +11,7 @@ from typing import Any
 from thaiyyal.contract import triggers
 from thaiyyal.contract.introspection import describe_all
 from thaiyyal.contract.invocation import call_trigger, list_partitions, run_step_function
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.contract.serialization import unpack
 from thaiyyal.host import wire
@@ -95,7 +95,7 @@ class HostServer:
                     function, fields, connection=connection, partition=partition, position=position, ctx=ctx
                 )
                 reader = self._readers[number] = HostTriggerReader(self._send, number, ctx.prefetch)
-                await reader.read(events, has_positions="position" in inspect.signature(function).parameters)
+                await reader.read(events, has_positions="position" in signature_of(function).parameters)
             case ["acknowledge", of, count]:
                 if of not in self._readers:
                     raise StepFailed(

@@ -25,7 +25,7 @@ Running:
 Tasks and timers:
 
     event_loop.py         the deterministic event loop
-    asyncio_rules.py      makes asyncio behave alike on every version of Python
+    asyncio_rules.py      makes asyncio replay, also as older versions of Python ran it
     durable_timers.py     turns the loop's timers into calls
     durations.py          checks the durations of timers
     tasks/                keeps exceptions, signals and calls from vanishing in tasks

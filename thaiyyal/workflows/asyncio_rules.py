@@ -1,43 +1,46 @@
-"""Makes asyncio order the calls of a workflow function in the same way on every version of Python.
+"""Replaces parts of asyncio while a workflow function runs, so that its calls replay in the same order.
 
-A function follows the rules of Python 3.13. A history that 0.23.0 stored may need those of 3.11, or of the interpreter
-itself. The replacements here are in place only while a function runs, and change nothing for other event loops.
+A function follows the asyncio of Python 3.15. A history that 0.23.0 stored follows that of an older version, whose
+differences are emulated here. The *rules* of a run are the version that it follows. Other event loops are not affected.
 """
 
 from __future__ import annotations
 
 import asyncio
+import builtins
 import contextlib
-import itertools
+import copy
+import operator
 import sys
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from functools import partial, wraps
+from functools import reduce, wraps
+from types import SimpleNamespace
 from typing import Any, Final
 
 from thaiyyal.workflows.durations import loop_seconds
-from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules, WorkflowLoop
 
 PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
-CURRENT: Final = "3.13"
-OLDEST: Final = "3.11"
-NATIVE: Final = ""
+OLD_RULES: Final[tuple[Rules, ...]] = ((3, 13), (3, 12), (3, 11, 3), (3, 11))
+"""The versions of Python that 0.23.0 ran on, and that differ from each other."""
 
 _running_loop: Final = asyncio._get_running_loop
 _ORIGINAL: Final[dict[str, Any]] = dict(vars(asyncio))
 
 
-def _rules() -> str:
-    """Return the rules of the running function, and note that they matter to it."""
+def _is_before(*version: int) -> bool:
+    """Return whether the running function follows an older version of Python, and note that this matters to it."""
     loop = _running_loop()
     if type(loop) is not WorkflowLoop:
-        return NATIVE
+        return False
     loop.depends_on_rules = True
-    return loop.rules
+    return loop.rules < version
 
 
 def _checked(seconds: Any) -> Any:
     loop = _running_loop()
-    return loop_seconds(seconds) if type(loop) is WorkflowLoop and loop.rules == CURRENT else seconds
+    return loop_seconds(seconds) if type(loop) is WorkflowLoop and loop.rules == CURRENT_RULES else seconds
 
 
 def sleep(delay: Any, result: Any = None) -> Any:
@@ -50,17 +53,9 @@ def timeout(delay: float | None) -> Any:
 
 def wait_for(fut: Any, timeout: float | None) -> Any:
     """Python 3.11 starts a task for a coroutine, which delays its calls. Later versions await it directly."""
-    rules = _rules()
-    if rules == NATIVE or timeout is None:
-        return _ORIGINAL["wait_for"](fut, timeout)
-    return (_wait_directly if rules == CURRENT else _wait_in_task)(fut, timeout)
-
-
-async def _wait_directly(awaitable: Any, seconds: Any) -> Any:
-    if _checked(seconds) <= 0:
-        return await _ORIGINAL["wait_for"](awaitable, 0)
-    async with timeout(seconds):
-        return await awaitable
+    if timeout is not None and _is_before(3, 12):
+        return _wait_in_task(fut, timeout)
+    return _ORIGINAL["wait_for"](fut, None if timeout is None else _checked(timeout))
 
 
 async def _wait_in_task(awaitable: Any, seconds: Any) -> Any:
@@ -93,25 +88,14 @@ async def _wait_in_task(awaitable: Any, seconds: Any) -> Any:
 
 def gather(*awaitables: Any, return_exceptions: bool = False) -> Any:
     """Python 3.11 notices finished futures in the next iteration of the loop. Later versions do so at once."""
-    loop = _running_loop()
     done = {each for each in awaitables if isinstance(each, asyncio.Future) and each.done()}
-    rules = _rules() if done else NATIVE
-    if rules == NATIVE:
+    if not (done and _is_before(3, 12)):
         return _ORIGINAL["gather"](*awaitables, return_exceptions=return_exceptions)
-    assert type(loop) is WorkflowLoop
-    first = len(loop.ready)
     with contextlib.ExitStack() as stack:
-        for each in done:  # Every version then schedules a callback.
+        for each in done:  # `gather` then schedules a callback.
             each.done = lambda: False  # type: ignore[method-assign]
             stack.callback(delattr, each, "done")
-        outer = _ORIGINAL["gather"](*awaitables, return_exceptions=return_exceptions)
-    if rules == CURRENT:
-        added = [loop.ready.pop() for _ in range(len(loop.ready) - first)][::-1]
-        loop.ready.extend(each for each in added if not each._args)  # These start new tasks.
-        for handle in added:
-            if handle._args:
-                handle._callback(*handle._args)  # type: ignore[attr-defined]
-    return outer
+        return _ORIGINAL["gather"](*awaitables, return_exceptions=return_exceptions)
 
 
 def as_completed(fs: Iterable[Awaitable[Any]], *, timeout: float | None = None) -> Any:
@@ -123,18 +107,14 @@ def as_completed(fs: Iterable[Awaitable[Any]], *, timeout: float | None = None) 
     def lazily() -> Iterator[Any]:
         yield from _ORIGINAL["as_completed"](futures, timeout=timeout)
 
-    rules = _rules()
-    if rules == CURRENT and sys.version_info < (3, 13):
-        results = lazily()
-        return itertools.chain(list(itertools.islice(results, 1)), results)
-    return lazily() if rules == OLDEST else _ORIGINAL["as_completed"](futures, timeout=timeout)
+    return lazily() if _is_before(3, 13) else _ORIGINAL["as_completed"](futures, timeout=timeout)
 
 
 class _TaskType(type):
     def __call__(cls, *args: Any, **options: Any) -> Any:
         if cls is not Task:
             return super().__call__(*args, **options)
-        if _rules() != CURRENT:
+        if type(_running_loop()) is not WorkflowLoop or _is_before(*CURRENT_RULES):
             return _ORIGINAL["Task"](*args, **options)
         return (options.pop("loop", None) or asyncio.get_running_loop()).create_task(*args, **options)
 
@@ -152,7 +132,7 @@ FUNCTIONS: Final[dict[str, Any]] = {
 """The replacements of the functions of `asyncio`, by name."""
 _BY_ORIGINAL: Final = {id(_ORIGINAL[name]): each for name, each in FUNCTIONS.items()}
 METHODS: Final[list[tuple[type, str, Any, Any]]] = []
-"""The class, name, original and replacement of each method that differs from that of Python 3.13."""
+"""The class, name, original and replacement of each method that an older version of Python implements differently."""
 
 
 def replacements_in(names: dict[str, Any]) -> dict[str, Any]:
@@ -160,62 +140,79 @@ def replacements_in(names: dict[str, Any]) -> dict[str, Any]:
     return {name: _BY_ORIGINAL[id(each)] for name, each in names.items() if id(each) in _BY_ORIGINAL}
 
 
-def _fixes(owner: type, name: str, before: tuple[int, ...]) -> Callable[[Callable[..., Any]], None]:
-    """Register a wrapper for a coroutine method. It receives the bound original, and the arguments."""
-    original = getattr(owner, name)
+def _sum(items: Iterable[Any], /, start: Any = 0) -> Any:
+    """Python 3.11 adds floats from left to right. Later versions compensate for rounding errors."""
+    return reduce(operator.add, items, start) if _is_before(3, 12) else _native_sum(items, start)
 
-    def register(wrapper: Callable[..., Any]) -> None:
-        @wraps(original)
-        def method(*args: Any) -> Any:
-            return wrapper(partial(original, *args), *args) if _rules() == CURRENT else original(*args)
 
-        if sys.version_info < before:
-            METHODS.append((owner, name, original, method))
+_native_sum: Final = sum
+OLD_BUILTINS: Final = vars(builtins), {"sum": _sum}
+"""The patch for a function that follows older rules."""
+
+
+def _old_method(owner: type, name: str, before: Rules) -> Callable[[Callable[..., Any]], None]:
+    """Register the older form of a coroutine method. It receives the current method, and the arguments."""
+    current = getattr(owner, name)
+
+    def register(old: Callable[..., Any]) -> None:
+        @wraps(current)
+        def method(*args: Any, **options: Any) -> Any:
+            return old(current, *args, **options) if _is_before(*before) else current(*args, **options)
+
+        METHODS.append((owner, name, current, method))
 
     return register
 
 
-@_fixes(asyncio.Timeout, "__aenter__", before=(3, 11, 3))
-async def _count_cancellations(enter: Any, limit: Any) -> Any:
-    await enter()
-    limit._cancelling = limit._task.cancelling()
-    return limit
+@_old_method(asyncio.Timeout, "__aexit__", before=(3, 11, 3))
+def _leave_timeout(leave: Any, limit: Any, *error: Any) -> Any:
+    """Raise no `TimeoutError` in a task that was cancelled before the timeout started."""
+    limit._cancelling = 0
+    return leave(limit, *error)
 
 
-@_fixes(asyncio.Timeout, "__aexit__", before=(3, 11, 3))
-async def _time_out_during_cleanup(leave: Any, limit: Any, kind: Any, error: Any, _: Any) -> None:
-    await leave()
-    if limit.expired() and kind is asyncio.CancelledError and limit._task.cancelling() <= limit._cancelling:
-        raise TimeoutError from error
+@_old_method(asyncio.TaskGroup, "__aexit__", before=(3, 13))
+def _leave_group(leave: Any, group: Any, *error: Any) -> Any:
+    """Withdraw the cancellation of the parent task only at the start, and never repeat an outside one."""
+    task = group._parent_task
+    if group._parent_cancel_requested:
+        task.uncancel()
+    group._parent_task = SimpleNamespace(cancel=task.cancel, done=task.done, uncancel=int, cancelling=int)
+    return leave(group, *error)
 
 
-@_fixes(asyncio.TaskGroup, "__aexit__", before=(3, 13))
-async def _retain_only_outside_cancellations(leave: Any, group: Any, *_: Any) -> None:
-    task, was_aborted = group._parent_task, group._parent_cancel_requested
+@_old_method(asyncio.Semaphore, "acquire", before=(3, 13))
+async def _acquire(acquire: Any, semaphore: Any) -> Any:
+    """Wake at most one other waiter, and none if this one was cancelled before its turn."""
+    if not semaphore.locked():
+        return await acquire(semaphore)
+    waiter = semaphore._get_loop().create_future()
+    semaphore._waiters = semaphore._waiters or deque()
+    semaphore._waiters.append(waiter)
     try:
-        await leave()
-    except BaseExceptionGroup:
-        if group._parent_cancel_requested and not was_aborted:
-            task.uncancel()
-        if task.cancelling():
-            task.uncancel()
-            task.cancel()
-        raise
-
-
-@_fixes(asyncio.Semaphore, "acquire", before=(3, 13))
-async def _wake_all_that_fit(acquire: Any, semaphore: Any) -> Any:
-    try:
-        return await acquire()
-    finally:
-        while semaphore._value > 0 and not all(each.done() for each in semaphore._waiters or ()):
-            semaphore._wake_up_next()
-
-
-@_fixes(asyncio.Condition, "wait", before=(3, 13))
-async def _pass_notification_on(wait: Any, condition: Any) -> Any:
-    try:
-        return await wait()
+        await waiter
     except asyncio.CancelledError:
-        condition.notify()
+        semaphore._value += not waiter.cancelled()
         raise
+    finally:
+        semaphore._waiters.remove(waiter)
+        if semaphore._value > 0 and waiter.done() and not waiter.cancelled():
+            semaphore._wake_up_next()
+    return True
+
+
+@_old_method(asyncio.Condition, "wait", before=(3, 13))
+def _wait_for_notification(wait: Any, condition: Any) -> Any:
+    """Notify no other waiter if this one is cancelled."""
+    silent = copy.copy(condition)  # It shares the lock and the waiters.
+    silent._notify = lambda _: None
+    return wait(silent)
+
+
+@_old_method(vars(asyncio.tasks)["_AsCompletedIterator"], "_wait_for_one", before=CURRENT_RULES)
+async def _wait_for_next(_: Any, results: Any, resolve: bool = False) -> Any:
+    """Count a cancelled wait as one of the results of `as_completed`."""
+    future = await results._done.get()
+    if future is None:
+        raise TimeoutError
+    return future.result() if resolve else future

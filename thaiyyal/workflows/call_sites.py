@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 from thaiyyal import step_types
 from thaiyyal.contract.fields import MARKUP_FLAGS, raw
 from thaiyyal.contract.introspection import describe_step
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.type_hints import has_flag
 from thaiyyal.step_types import UserStepType
 from thaiyyal.workflows.declarations import DeclaredWorkflow, declaration_of
@@ -102,7 +103,7 @@ class CallSites:
         self.signals: Final[list[SignalType]] = []
         self._by_content: dict[str, CallSite] = {}
         self._ids = {declared.name}
-        self._context_name = next(iter(inspect.signature(function).parameters))
+        self._context_name = next(iter(signature_of(function).parameters))
         self._is_decorated = function is not declared.function
         self._context_names = {self._context_name}
         bindings = [each for source in self.sources for each in source.bindings()]
@@ -300,7 +301,7 @@ def with_seconds(value: Any) -> Any:
     """Replace each `timedelta` with its seconds, which is how built-in steps and policies take durations."""
     if isinstance(value, timedelta):
         return value.total_seconds()
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return {key: with_seconds(each) for key, each in value.items()}
     return [with_seconds(each) for each in value] if isinstance(value, list | tuple) else value
 
@@ -392,7 +393,7 @@ def _check_arguments(source: FunctionSource, node: ast.Call, declared: UserStepT
 @cache
 def step_signature(declared: UserStepType) -> inspect.Signature:
     """Return the signature of a step as a workflow calls it, without `ctx`."""
-    signature = inspect.signature(declared.function)
+    signature = signature_of(declared.function)
     return signature.replace(
         parameters=[each for each in signature.parameters.values() if each.name != "ctx"]
     )

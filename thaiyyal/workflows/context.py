@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from thaiyyal.contract.conversion import ConversionError, hints_of
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.call_comparison import ExactArguments
@@ -186,7 +187,7 @@ class WorkflowContext:
         if not isinstance(workflow, str):
             if (declared := declaration_of(workflow)) is None:
                 raise TypeError(f"{workflow!r} is not a workflow; decorate it with @workflow")
-            kwargs = dict(list(_by_name(inspect.signature(workflow), (self, *args), kwargs).items())[1:])
+            kwargs = dict(list(_by_name(signature_of(workflow), (self, *args), kwargs).items())[1:])
             workflow, function = declared.name, workflow
         elif args:
             raise TypeError(f"pass the inputs of {workflow} by name")
@@ -206,7 +207,7 @@ class WorkflowContext:
         The function unwinds as for an exception, so its `finally` blocks run. Unread signals go to the new execution.
         """
         function, stored = self._run.declared.function, self._run.inputs
-        inspect.signature(function).bind_partial(self, **inputs)  # Rejects unknown names.
+        signature_of(function).bind_partial(self, **inputs)  # Rejects unknown names.
         dumped = self._dump(function, inputs, "restart")
         exact = None if dumped is None else {"inputs": stored | dumped}
         self._run.restart(*self._prepare("restart", "restart", {"inputs": stored | inputs}, exact))

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, overload
 
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.step_types import StepTypeError
 
 EXACT_RESULT: Final = "$exact_result"
@@ -95,7 +96,7 @@ def _check(id: object, function: Callable[..., Any]) -> None:
         )
     if not inspect.iscoroutinefunction(function):
         raise StepTypeError(f"workflow {id} must be an `async def` function")
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = list(signature_of(function).parameters.values())
     if not parameters or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
         raise StepTypeError(
             f"workflow {id} needs `ctx` as its first parameter; a decorator needs functools.wraps"

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from thaiyyal.contract.docstrings import read_docstring
 from thaiyyal.contract.introspection import describe_parameters
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.type_hints import Json
 from thaiyyal.workflows.call_sites import COMPENSATION, call_sites_of, undo_id, with_seconds
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -87,7 +88,7 @@ def definition_of(declared: DeclaredWorkflow) -> Json:
 
 
 def _inputs(declared: DeclaredWorkflow) -> dict[str, Json]:
-    _, *parameters = inspect.signature(declared.function).parameters.values()
+    _, *parameters = signature_of(declared.function).parameters.values()
     named = {each.name: each for each in parameters if each.kind is not each.VAR_KEYWORD}
     if "batch" in (declared.policy or {}):
         named.pop("batch", None)  # The engine supplies it, so a start does not.

@@ -9,7 +9,7 @@ import sys
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Container, Coroutine, Generator
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 from weakref import WeakKeyDictionary
 
 from thaiyyal.workflows.errors import NondeterminismError
@@ -19,6 +19,10 @@ if TYPE_CHECKING:
     from thaiyyal.workflows.durable_timers import DurableTimers
     from thaiyyal.workflows.tasks.activity import TaskActivity
     from thaiyyal.workflows.tasks.supervisor import TaskSupervisor
+
+type Rules = tuple[int, ...]
+"""The version of Python whose asyncio a function follows. See asyncio_rules.py."""
+CURRENT_RULES: Final[Rules] = (3, 15)
 
 
 class LoopOwner(Protocol):
@@ -160,8 +164,8 @@ class WorkflowTask(asyncio.Task[Any]):
 
 def _refuse_eager_tasks() -> NoReturn:
     raise NondeterminismError(
-        "a workflow function cannot use a task factory or eager tasks, because its tasks must start in the same order "
-        "on every version of Python; use asyncio.create_task() without them"
+        "a workflow function cannot use a task factory or eager tasks, because the engine must register each task "
+        "before it starts; use asyncio.create_task() without them"
     )
 
 
@@ -177,8 +181,8 @@ def _refused(what: str) -> Any:
 class WorkflowLoop(asyncio.AbstractEventLoop):
     """Runs callbacks in order until none is ready. `own_files` are the files of the user's code."""
 
-    def __init__(self, owner: LoopOwner, own_files: Container[str], rules: str = "") -> None:
-        self.rules = rules  # See asyncio_rules.py.
+    def __init__(self, owner: LoopOwner, own_files: Container[str], rules: Rules = CURRENT_RULES) -> None:
+        self.rules = rules
         self.depends_on_rules = False
         self.owner = owner
         self.own_files = own_files

@@ -19,12 +19,13 @@ from typing import Any, Final, NoReturn
 
 from thaiyyal.contract.module_context import own_context
 from thaiyyal.step_types import StepFailed
+from thaiyyal.workflows.asyncio_rules import OLD_BUILTINS
 from thaiyyal.workflows.call_comparison import describe_call, excerpt, repeats
 from thaiyyal.workflows.call_sites import CallSite, call_sites_of, undo_id
 from thaiyyal.workflows.declarations import DeclaredWorkflow
 from thaiyyal.workflows.durable_timers import DurableTimers
 from thaiyyal.workflows.errors import CallFailed, NondeterminismError
-from thaiyyal.workflows.event_loop import WorkflowLoop
+from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules, WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
@@ -60,7 +61,7 @@ class _OpenCall:
 class FunctionRun:
     """A workflow function with its event loop. `request` is that of a turn without a session (turns.py)."""
 
-    def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any], rules: str) -> None:
+    def __init__(self, declared: DeclaredWorkflow, request: Mapping[str, Any], rules: Rules) -> None:
         self.declared: Final = declared
         self.sites: Final = call_sites_of(declared)
         self.loop: Final = WorkflowLoop(self, self.sites.own, rules)  # type: ignore[abstract]
@@ -123,6 +124,7 @@ class FunctionRun:
         """
         self._log = log
         patches, needs_watch = imported_names(self.sites)
+        patches = patches if self.loop.rules == CURRENT_RULES else [*patches, OLD_BUILTINS]
         watch = watcher(self.loop, self._forbid) if needs_watch and self.version > 1 else None
         with Guards(self.loop, self._interrupt, patches, watch) as guards:
             self._guards = guards

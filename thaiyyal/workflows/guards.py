@@ -42,7 +42,7 @@ _REPLACEMENTS: Final[dict[Any, dict[str, str]]] = {
     time: dict.fromkeys(("time", "time_ns", "monotonic", "perf_counter"), "ctx.now()")
     | {"sleep": "await ctx.sleep()"},
     random: dict.fromkeys(_RANDOM_FUNCTIONS, "ctx.random()"),
-    uuid: dict.fromkeys(("uuid1", "uuid4"), "ctx.uuid()"),
+    uuid: dict.fromkeys(("uuid1", "uuid4", "uuid6", "uuid7"), "ctx.uuid()"),
     os: {"urandom": "a step"},
     secrets: dict.fromkeys(("choice", "randbelow", "token_bytes", "token_hex", "token_urlsafe"), "a step"),
 }

@@ -37,10 +37,11 @@ class ImportedNames(NamedTuple):
 @cache
 def imported_names(sites: CallSites) -> ImportedNames:
     """Examine the modules of a workflow. Call this outside the guards."""
+    # This comes first, because it runs the lazy imports.
+    suspicious = [_is_suspicious(*each) for each in reachable_nodes(sites.own, sites.sources)]
     namespaces = own_namespaces(sites.own, sites.sources)
     return ImportedNames(
-        [(names, patch) for names in namespaces if (patch := replacements_in(names))],
-        any(_is_suspicious(*each) for each in reachable_nodes(sites.own, sites.sources)),
+        [(names, patch) for names in namespaces if (patch := replacements_in(names))], any(suspicious)
     )
 
 

@@ -126,7 +126,7 @@ class _PlainValues:
         return f"<{type(value).__name__}>"
 
     def _container(self, value: Any, depth: int) -> Any:
-        if isinstance(value, dict):
+        if isinstance(value, dict | frozendict):
             return self._fields(value.items(), len(value), depth)
         if isinstance(value, list | tuple | set | frozenset | deque):
             items = [self._plain(each, depth) for each in itertools.islice(value, items_max)]

@@ -6,6 +6,7 @@ The estimate only decides whether the guards watch every call, which is slow. It
 from __future__ import annotations
 
 import ast
+import contextlib
 import re
 import sys
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from thaiyyal import step_types
+from thaiyyal.contract.lazy_names import annotations_of, global_value
 from thaiyyal.workflows.sources import FunctionSource, OwnFiles, last_name, source_text
 
 Namespace = dict[str, Any]
@@ -40,8 +42,11 @@ def reachable_nodes(own: OwnFiles, sources: list[FunctionSource]) -> Iterator[tu
     def add_definitions(module: int, wanted: set[str]) -> None:
         names, definitions = modules[module]
         for name in definitions.keys() & wanted:
-            if all(names.get(name) is not each.function for each in steps):
-                pending.extend((each, names) for each in definitions[name])
+            is_step = any(names.get(name) is each.function for each in steps)
+            # A method may have the name of a step.
+            pending.extend(
+                (each, names) for each in definitions[name] if not is_step or vars(each)["col_offset"]
+            )
 
     def add_module(names: Namespace) -> None:
         file = str(names.get("__file__"))
@@ -81,11 +86,8 @@ def _annotated_classes(function: object) -> list[Any]:
     """Return the globals that the return annotation of a function mentions."""
     if not isinstance(function, FunctionType):
         return []
-    try:
-        words = re.findall(r"\w+", str(function.__annotations__.get("return")))
-    except NameError:  # Since Python 3.14, annotations are evaluated on demand.
-        return []
-    return [function.__globals__.get(each) for each in words]
+    words = re.findall(r"\w+", str(annotations_of(function).get("return")))
+    return [global_value(function.__globals__, each) for each in words]
 
 
 @lru_cache(_MODULES_MAX)
@@ -125,9 +127,10 @@ def _evaluated_parts(node: ast.AST) -> list[ast.AST]:
 
 def _resolve(node: ast.AST, names: Namespace) -> Any:
     if isinstance(node, ast.Name):
-        return names.get(node.id)
+        return global_value(names, node.id)
     if isinstance(node, ast.Attribute) and isinstance(
         owner := _resolve(node.value, names), ModuleType | type
     ):
-        return getattr(owner, node.attr, None)
+        with contextlib.suppress(Exception):  # The attribute may be a lazy import that fails.
+            return getattr(owner, node.attr)
     return None

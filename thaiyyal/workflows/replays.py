@@ -7,12 +7,13 @@ from typing import Any, Final
 
 from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.step_types import StepFailed
-from thaiyyal.workflows.asyncio_rules import CURRENT, NATIVE, OLDEST, PYTHON
+from thaiyyal.workflows.asyncio_rules import OLD_RULES, PYTHON
 from thaiyyal.workflows.context import WorkflowContext
 from thaiyyal.workflows.declarations import DeclaredWorkflow
+from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules
 from thaiyyal.workflows.function_run import NOT_DETERMINISTIC, FunctionRun, Log
 
-_VERSIONS_DIFFER: Final = "Versions of Python can compute different results, as sum() of floats does"
+_VERSIONS_DIFFER: Final = "Versions of Python can compute different results"
 
 
 def start_run(
@@ -23,7 +24,7 @@ def start_run(
     A history that started on a definition of version 1 does not say which rules it followed, so each is tried.
     """
 
-    def attempt(given: Mapping[str, Any], rules: str) -> tuple[FunctionRun, StepFailed | None]:
+    def attempt(given: Mapping[str, Any], rules: Rules) -> tuple[FunctionRun, StepFailed | None]:
         run = FunctionRun(declared, given, rules)
         run.context.run(prepare, run)
         try:
@@ -35,21 +36,31 @@ def start_run(
             raise
         return run, None
 
-    usual, *others = (CURRENT, NATIVE, OLDEST) if request.get("version", 1) > 1 else (NATIVE, OLDEST, CURRENT)
+    usual, *others = (
+        (CURRENT_RULES, *OLD_RULES) if request.get("version", 1) > 1 else (*OLD_RULES, CURRENT_RULES)
+    )
     events = request["events"]
     loaded = [None if callable(event[3]) else event for event in events]
     # The function may modify its values.
     unchanged = pack({**request, "calls": (), "events": loaded}) if request["calls"] else b""
-    first, error = attempt(request, usual)
-    for rules in others if error is not None and unchanged and first.loop.depends_on_rules else ():
+    best, error = attempt(request, usual)
+    may_be_old = error is not None or (best.version == 1 and _goes_beyond(best, request))
+    for rules in others if may_be_old and unchanged and best.loop.depends_on_rules else ():
         again = unpack(unchanged) | {"calls": request["calls"]}
         again["events"] = [copy or event for copy, event in zip(again["events"], events, strict=True)]
         run, other_error = attempt(again, rules)
-        if other_error is None:
-            first.discard()
-            return run, None
+        is_exact = other_error is None and not _goes_beyond(run, request)
+        if is_exact or (error is not None and other_error is None):
+            best, run, error = run, best, None
         run.discard()
-    return first, error and _with_versions(error, request)
+        if is_exact:
+            break
+    return best, error and _with_versions(error, request)
+
+
+def _goes_beyond(run: FunctionRun, request: Mapping[str, Any]) -> bool:
+    """Return whether a replay has made a call that an earlier turn would have reported."""
+    return any(received <= request["received"] for *_, received in run.new_calls)
 
 
 def _with_versions(error: StepFailed, request: Mapping[str, Any]) -> StepFailed:
@@ -64,7 +75,7 @@ def _with_versions(error: StepFailed, request: Mapping[str, Any]) -> StepFailed:
             text += f". {_VERSIONS_DIFFER}. Start a worker with Python {recorded}, and resume the execution"
     elif not recorded and request.get("version", 1) == 1:
         text += (
-            f". This replay ran on Python {PYTHON}. {_VERSIONS_DIFFER}, so if the execution started on another "
-            "version, resume it on a worker with that version"
+            f". This replay ran on Python {PYTHON}. {_VERSIONS_DIFFER}, so if the execution started on an older "
+            "version, resume it on a worker of 0.23.0 with that version, or fork it"
         )
     return StepFailed(text, code=error.code, retryable=False)

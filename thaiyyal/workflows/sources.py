@@ -18,6 +18,7 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from thaiyyal import step_types
+from thaiyyal.contract.lazy_names import global_value, signature_of
 from thaiyyal.workflows import declarations
 from thaiyyal.workflows.errors import WorkflowInvalid
 
@@ -79,7 +80,10 @@ class FunctionSource:
     def __init__(self, function: FunctionType, node: FunctionNode, own: OwnFiles, *, is_method: bool) -> None:
         self.function, self.node, self.is_method = function, node, is_method
         self.file = function.__code__.co_filename
+        used = {each.id for each in self.walk() if isinstance(each, ast.Name)}
         self._names = vars(builtins) | function.__globals__
+        for name in sorted(used & function.__globals__.keys()):  # The guards must not see a lazy import run.
+            self._names[name] = global_value(function.__globals__, name)
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
             with contextlib.suppress(ValueError):  # The cell is empty.
                 self._names[name] = cell.cell_contents
@@ -115,7 +119,7 @@ class FunctionSource:
             ):
                 yield from ((keyword.arg, keyword.value) for keyword in each.keywords if keyword.arg)
                 with contextlib.suppress(TypeError, ValueError):  # It has no signature.
-                    yield from zip(inspect.signature(callee).parameters, each.args, strict=False)
+                    yield from zip(signature_of(callee).parameters, each.args, strict=False)
 
     def walk(self) -> Iterator[ast.AST]:
         """Yield the nodes of the parameters and the body, including nested functions."""
@@ -139,7 +143,7 @@ class FunctionSource:
             if isinstance(each, ast.Name) and each.id not in self._names:
                 return UNKNOWN
             if isinstance(each, ast.Call) and not any(
-                self.resolve(each.func) is kind for kind in (timedelta, dict)
+                self.resolve(each.func) is kind for kind in (timedelta, dict, frozendict)
             ):
                 return UNKNOWN
         try:
@@ -156,9 +160,7 @@ def last_name(node: ast.expr) -> str:
 def reachable_sources(decorated: Callable[..., Any], own: OwnFiles) -> list[FunctionSource]:
     """Return the function, and the own functions and methods that it refers to, other than steps and workflows."""
     function = inspect.unwrap(decorated)
-    others = [each.function for each in step_types.registered().values()]
-    others += [each.function for each in declarations.registered().values() if each.function is not decorated]
-    seen = {function, *(each for other in others for each in _layers(other))}
+    seen = {function, *_declared_functions(decorated)}
     trees: dict[str, dict[int, FunctionNode]] = {}
     found: list[FunctionSource] = []
     pending = [(function, False)]
@@ -181,9 +183,18 @@ def reachable_sources(decorated: Callable[..., Any], own: OwnFiles) -> list[Func
         if node is None:
             continue
         found.append(source := FunctionSource(current, node, own, is_method=is_method))
-        for each in source.walk():
-            reach(source.resolve(each), is_method)
+        values = [source.resolve(each) for each in source.walk()]
+        seen.update(_declared_functions(decorated))  # Resolving a name can import further steps.
+        for value in values:
+            reach(value, is_method)
     return found
+
+
+def _declared_functions(workflow: Callable[..., Any]) -> list[FunctionType]:
+    """Return the functions of all steps, and of the other workflows."""
+    others = [each.function for each in step_types.registered().values()]
+    others += [each.function for each in declarations.registered().values() if each.function is not workflow]
+    return [each for other in others for each in _layers(other)]
 
 
 def source_text(file: str) -> str:
@@ -203,8 +214,8 @@ def _functions_by_line(file: str) -> dict[int, FunctionNode]:
 def _functions_in(value: object) -> Iterator[tuple[FunctionType, bool]]:
     """Yield the functions that code can reach through this object, and whether each is a method."""
     members: Iterable[object] = (value,)
-    if isinstance(value, dict | list | tuple) and len(value) <= _CONTAINER_ITEMS_MAX:
-        members = value.values() if isinstance(value, dict) else value
+    if isinstance(value, dict | frozendict | list | tuple) and len(value) <= _CONTAINER_ITEMS_MAX:
+        members = value.values() if isinstance(value, dict | frozendict) else value
     for member in members:
         yield from ((each, False) for each in _layers(member))
         for base in (member if isinstance(member, type) else type(member)).__mro__:

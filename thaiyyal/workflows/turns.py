@@ -26,7 +26,7 @@ In a large history, a function that loads it may replace the value of an event, 
 The response is `{}` if the process does not have the session. If the function has ended, and the node knows all its
 commands, and none of its calls is running, the response is `{"result": …}` or a failure. Otherwise it has:
 
-- `session`, `received`, and `python`: the minor version of the interpreter, such as `3.13`.
+- `session`, `received`, and `python`: the minor version of the interpreter, such as `3.15`.
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
 - `cancelled`: `[call, events received before]` for each newly cancelled call.
 - `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.

@@ -57,6 +57,7 @@ from thaiyyal.contract.conversion import hints_of, needs_conversion
 from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.introspection import check_for_package, describe_step
 from thaiyyal.contract.invocation import call_step, existing_connection_of, step_result
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.log_lines import log_fields, log_text
 from thaiyyal.contract.module_context import ModuleContext
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
@@ -218,8 +219,7 @@ def _parameters(declared: UserStepType) -> StepParameters:
 
 def _field_check(declared: UserStepType) -> Any:
     def check(data: Mapping[str, Any]) -> None:
-        missing = declared.missing_fields(data)
-        if missing:
+        if missing := declared.missing_fields(data):
             raise ValueError(f"step type {declared.name} needs {', '.join(missing)} in the step's data")
 
     return check
@@ -227,7 +227,7 @@ def _field_check(declared: UserStepType) -> Any:
 
 def _argument_check(declared: UserStepType, parameters: StepParameters) -> ArgumentCheck | None:
     """Return a function that fails the step if an argument contradicts its annotation, or None if none has one."""
-    signature, first = inspect.signature(declared.function).parameters, declared.input_field
+    signature, first = signature_of(declared.function).parameters, declared.input_field
     schemas = {
         name: _with_open_records(schema)
         for name, schema in parameters.schema["properties"].items()

@@ -1,10 +1,7 @@
-"""Tests that a history replays on another version of Python, or else that the error names both versions."""
+"""Tests that the histories of older versions of Python replay, or else that the error names the versions."""
 
 import gc
 import json
-import os
-import subprocess
-import sys
 
 import pytest
 
@@ -16,17 +13,14 @@ from thaiyyal.workflows import registered
 from thaiyyal.workflows.asyncio_rules import PYTHON
 
 PROGRAMS = ROOT / "tests/support/asyncio_programs"
-OTHER_PYTHON = ROOT / "build/tools/python-3.13/bin/python"
-SUM = "sum_of_floats"
-OLD_FAULTS = {"timeout_around_a_failed_group", "timeout_during_cleanup", "semaphore_with_free_places"}
-"""The programs whose histories from older versions of Python have a behaviour that 3.13 cannot repeat."""
+OLD_PYTHONS = ["3.11", "3.11.7", "3.12", "3.13"]  # The first is 3.11.2, as in Debian 12.
 pytestmark = pytest.mark.filterwarnings(
     "ignore:coroutine .* was never awaited"
 )  # A replay that differs ends early.
 
 
 def stored(python):
-    """Return the histories that 0.23.0 has recorded on a version of Python."""
+    """Return the histories that were recorded on a version of Python, by 0.23.0 if it is an old one."""
     return json.loads((ROOT / f"tests/data/function_histories/{python}.json").read_text())
 
 
@@ -44,38 +38,55 @@ def collect_coroutines():
 @pytest.fixture
 def programs(tmp_path):
     with loaded(tmp_path, (PROGRAMS / "programs.py").read_text(), prelude=""):
-        yield registered().keys() - {SUM}
+        yield registered().keys()
 
 
-def test_a_function_makes_the_calls_that_it_makes_on_python_3_13(programs):
-    native = stored("3.13")
+def test_a_function_makes_the_calls_that_it_makes_on_python_3_15(programs):
+    native = stored("3.15")
     for name in programs:
         assert commands_of(record(name, 2)) == commands_of(native[name]), name
 
 
-@pytest.mark.parametrize("version", [1, 2], ids=["stored", "migrated"])
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13"])
-def test_the_histories_of_0_23_replay(programs, python, version):
+@pytest.mark.parametrize("python", OLD_PYTHONS)
+def test_the_histories_of_0_23_replay(programs, python):
     histories = stored(python)
-    for name in programs - (OLD_FAULTS if python < PYTHON or version > 1 else set()):
-        assert replayed(name, histories[name] | {"version": version}) == "completed", name
+    for name in programs:
+        assert replayed(name, histories[name]) == "completed", name
 
 
-def test_a_stored_version_makes_the_same_calls_as_on_0_23(programs):
+@pytest.mark.parametrize("python", OLD_PYTHONS)
+def test_the_histories_of_0_23_replay_after_a_migration(programs, python):
+    """A migration needs the current rules, or a call that shows the older ones."""
+    histories = stored(python)
+    for name in programs - {"sum_of_floats", "timeout_during_cleanup"}:
+        assert replayed(name, histories[name] | {"version": 2}) == "completed", name
+
+
+@pytest.mark.parametrize("python", OLD_PYTHONS)
+def test_the_old_rules_make_the_same_calls_as_their_python(programs, python, monkeypatch):
+    rules = {"3.11": (3, 11), "3.11.7": (3, 11, 3), "3.12": (3, 12), "3.13": (3, 13)}[python]
+    monkeypatch.setattr("thaiyyal.workflows.replays.OLD_RULES", [rules])
+    native = stored(python)
+    for name in programs:
+        assert commands_of(record(name, 1)) == commands_of(native[name]), name
+
+
+def test_a_stored_version_makes_the_same_calls_as_the_image_of_0_23(programs):
     """A worker of 0.23.0 may replay them during a rolling upgrade."""
-    native = stored(min(PYTHON, "3.13"))
-    for name in programs - OLD_FAULTS:
+    native = stored("3.13")
+    for name in programs:
         assert commands_of(record(name, 1)) == commands_of(native[name]), name
 
 
 def test_the_error_names_the_versions_of_python(programs):
-    other = "3.13" if PYTHON == "3.11" else "3.11"
-    history = stored(other)[SUM]
-    assert f"Python {PYTHON}" in replayed(SUM, history)
-    error = replayed(SUM, history | {"python": other})
-    assert f"last ran on Python {other}, and its replay on Python {PYTHON} differs" in error
+    name = "sum_of_floats"
+    history = stored("3.13")[name]
+    history["calls"][0][1]["what"] = 2
+    assert f"Python {PYTHON}" in replayed(name, history)
+    error = replayed(name, history | {"python": "3.16"})
+    assert f"last ran on Python 3.16, and its replay on Python {PYTHON} differs" in error
     assert "not deterministic" not in error
-    assert "Python" not in replayed(SUM, history | {"python": PYTHON})
+    assert "Python" not in replayed(name, history | {"python": PYTHON})
 
 
 def test_the_history_has_the_python_of_the_latest_turn(drive, monkeypatch):
@@ -100,29 +111,3 @@ def test_the_history_has_the_python_of_the_latest_turn(drive, monkeypatch):
     assert "Start a worker with Python 3.9" in letter.error.message
     _, advice = explain_function(d.state, d.root, d.state.definitions[d.root.plan].program)
     assert advice.startswith("start a worker with Python 3.9")
-
-
-def run_on(python, *arguments, given=None):
-    done = subprocess.run(
-        [python, "-B", PROGRAMS / "histories.py", *arguments],
-        input=json.dumps(given),
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    return json.loads(done.stdout)
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not OTHER_PYTHON.exists(), reason="needs Python 3.13: make soak SHARD=code")
-def test_histories_replay_between_real_interpreters():
-    for first, second in ((sys.executable, OTHER_PYTHON), (OTHER_PYTHON, sys.executable)):
-        outcomes = run_on(second, "replay", given=run_on(first, "record", "2"))
-        of_sum = outcomes.pop(SUM)
-        assert set(outcomes.values()) == {"completed"}
-        assert PYTHON != "3.11" or ("Python 3.11" in of_sum and "Python 3.13" in of_sum)
-    for python in ("3.11", "3.13"):
-        outcomes = run_on(OTHER_PYTHON, "replay", given=stored(python))
-        differing = {name for name, each in outcomes.items() if each != "completed"}
-        assert differing == ({SUM, *OLD_FAULTS} if python == "3.11" else set())

@@ -8,7 +8,7 @@ import pytest
 
 from cli.project.python_files import StepsInvalid
 from cli.project.scripts import script_packages
-from cli.project.steps_package import CodePackage
+from cli.project.steps_package import CodePackage, describe
 from tests.features.project.test_apply import write
 
 FLOW = 'from thaiyyal import workflow\n@workflow("a")\nasync def a(ctx): ...\n'
@@ -40,6 +40,21 @@ def test_a_package_has_exactly_the_local_modules_that_its_file_imports() -> None
         *("app/__init__.py", "app/flows/__init__.py", "app/flows/shop.py", "app/rates.py", "app/tax.py"),
         "tools/text.py",
     ]
+
+
+@pytest.mark.parametrize("statement", ["lazy from tax import add", "__lazy_modules__ = ['tax']\nimport tax"])
+def test_a_local_module_that_is_imported_lazily_is_loaded_with_the_package(statement: str) -> None:
+    write({"shop.py": f"{statement}\nlazy import json\n{FLOW}", "tax.py": "import rates", "rates.py": ""})
+    assert (package().modules, sorted(package().files)) == (
+        ("shop", "tax"),
+        ["rates.py", "shop.py", "tax.py"],
+    )
+
+
+def test_a_lazy_import_of_a_missing_library_is_refused() -> None:
+    write({"shop.py": f"lazy import absent_library\n{FLOW}"})
+    with pytest.raises(StepsInvalid, match=r"shop\.py:1.*absent_library"):
+        describe(package(), "1")
 
 
 def test_a_folder_gives_its_workflow_files_and_those_that_they_import() -> None:

@@ -4,6 +4,7 @@
     python histories.py replay < HISTORIES
 
 tests/data/function_histories/ has the output of `record 1` with the package of 0.23.0, for each version of Python.
+3.15.json is the output of `record 2` with the package of 0.24.0.
 """
 
 import copy

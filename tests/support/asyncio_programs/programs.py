@@ -1,4 +1,4 @@
-"""Workflow functions whose calls differ between the asyncio of Python 3.11 and that of 3.13."""
+"""Workflow functions whose calls differ between the asyncio of Python 3.11, 3.12, 3.13 and 3.15."""
 
 import asyncio
 import contextlib
@@ -129,6 +129,53 @@ async def semaphore_with_free_places(ctx):
     for _ in range(4):
         limit.release()
     await asyncio.wait(tasks)
+
+
+@workflow
+async def as_completed_with_a_cancelled_wait(ctx):
+    for each in asyncio.as_completed([later(ctx, "a", 1), later(ctx, "b", 8)]):
+        try:
+            await ctx.call(note, await within(each, 5))
+        except TimeoutError:
+            await ctx.call(note, "late")
+    await ctx.sleep(20)
+
+
+@workflow
+async def shielded_call(ctx):
+    inner = asyncio.create_task(later(ctx, "inner", 3))
+    with contextlib.suppress(TimeoutError):
+        await within(asyncio.shield(inner), 1)
+    await asyncio.gather(asyncio.shield(inner), later(ctx, "other", 2))
+    await ctx.call(note, "own")
+
+
+@workflow
+async def cancelled_while_a_group_fails(ctx):
+    async def work():
+        with contextlib.suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(clean_up_badly())
+        await ctx.call(note, "went on")
+
+    async def clean_up_badly():
+        try:
+            await ctx.sleep(9)
+        finally:
+            raise KeyError
+
+    task = asyncio.create_task(work())
+    await ctx.sleep(1)
+    task.cancel()
+    await asyncio.wait([task])
+    await ctx.call(note, task.cancelled())
+
+
+@workflow
+async def differences_in_one_history(ctx):
+    results = asyncio.as_completed([later(ctx, "a", 3), later(ctx, "b", 2)], timeout=30)
+    await asyncio.gather(within(ctx.call(note, "c"), 5), ctx.call(note, sum([0.1] * 10)))
+    await ctx.call(note, [await each for each in results])
 
 
 @workflow

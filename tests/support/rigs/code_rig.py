@@ -58,7 +58,7 @@ def loaded(folder, source, prelude=PRELUDE):
     with patch.dict(step_types._registered, clear=True), patch.dict(declarations._registered, clear=True):
         sys.modules["shop"] = module
         try:
-            exec(compile(path.read_text(), str(path), "exec"), vars(module))
+            exec(compile(path.read_text(), str(path), "exec", dont_inherit=True), vars(module))
             yield module
         finally:
             sys.modules.pop("shop", None)  # A test may load several versions.

@@ -146,7 +146,8 @@ class _Dumper:
 
     def _object(self, value: Mapping[Any, Any], shape: Shape, path: str) -> Any:
         keys, values = shape.parts if shape.kind in MAPPINGS else (_ANY, _ANY)
-        if shape.is_dataclass and (unknown := value.keys() - shape.fields.keys()):
+        values = shape.parts[0] if shape.is_typed_dict and shape.parts else values
+        if (shape.is_dataclass or shape.is_closed) and (unknown := value.keys() - shape.fields.keys()):
             raise ConversionError(path, f"{shape.name} has no field {min(map(str, unknown))}")
         items = {
             key: each

@@ -6,7 +6,6 @@ A shape is translated to a type that msgspec checks and converts. Where msgspec 
 from __future__ import annotations
 
 import contextlib
-import inspect
 import json
 import re
 from collections import Counter, OrderedDict, defaultdict
@@ -35,6 +34,7 @@ from thaiyyal.contract.conversion.shapes import (
     Shape,
     shape_of,
 )
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed
 
@@ -51,7 +51,7 @@ _SCALARS: Final = (
     bytearray,
 )
 TAGGED: Final[dict[str, Any]] = {
-    kind.__name__: kind for kind in (*_SCALARS, *ARRAYS.values(), dict, OrderedDict, Counter)
+    kind.__name__: kind for kind in (*_SCALARS, *ARRAYS.values(), dict, frozendict, OrderedDict, Counter)
 }
 """The types that a tag restores without an annotation."""
 ERRORS: Final = (msgspec.ValidationError, TypeError, ValueError, ArithmeticError)
@@ -249,7 +249,8 @@ def _to_array(shape: Shape, strict: Strictness, data: Any) -> Any:
 
 def _to_mapping(shape: Shape, strict: Strictness, data: Any) -> Any:
     keys, values = shape.parts
-    found = _convert(dict(data) if isinstance(data, dict) else data, dict[Any, msgspec_type(values, strict)])  # type: ignore[misc]
+    data = dict(data) if isinstance(data, dict | frozendict) else data
+    found = _convert(data, dict[Any, msgspec_type(values, strict)])  # type: ignore[misc]
     kind = msgspec_type(keys, True)
     result = {_to_key(key, kind): each for key, each in found.items()}
     if len(result) < len(found):
@@ -285,7 +286,13 @@ def _to_record(shape: Shape, strict: Strictness, data: Any) -> Any:
     is_validated = hasattr(shape.kind, "__pydantic_validator__")  # Its constructor applies the constraints.
     fields = _convert(data, fields_type(shape, "types" if strict and is_validated else strict))
     if shape.is_typed_dict:
-        return {name: each for name, each in data.items() if name != TAG} | fields
+        found = {name: each for name, each in data.items() if name != TAG}
+        extra = {name: each for name, each in found.items() if name not in shape.fields}
+        if extra and shape.is_closed and strict:
+            raise ValueError(f"{shape.name} has no field {min(extra)}")
+        if shape.parts:
+            found |= _convert(extra, dict[str, msgspec_type(shape.parts[0], strict)])  # type: ignore[misc]
+        return found | fields
     declared = shape.kind.__dataclass_fields__
     later = {name: fields.pop(name) for name in list(fields) if not declared[name].init}
     record = shape.kind(**fields)
@@ -305,7 +312,7 @@ def input_names(model: Any) -> dict[str, str]:
 def _model_options(model: Any) -> dict[str, bool]:
     """Return the options of `model_validate`. A field with an `AliasPath` or `AliasChoices` is stored by its name."""
     has_paths = any(not isinstance(each.validation_alias, str | None) for each in model.model_fields.values())
-    by_name = has_paths and "by_name" in inspect.signature(model.model_validate).parameters
+    by_name = has_paths and "by_name" in signature_of(model.model_validate).parameters
     return {"strict": False, "by_name": True} if by_name else {"strict": False}
 
 

@@ -89,7 +89,8 @@ class SchemaWriter:
         if shape.is_record:
             fields = {name: self._schema(each, False) for name, each in shape.fields.items()}
             required = [name for name in fields if name in shape.required]
-            return {"type": ["object"], "properties": fields, "required": required}
+            extra = {"additionalProperties": self._schema(shape.parts[0], False)} if shape.parts else {}
+            return {"type": ["object"], "properties": fields, "required": required} | extra
         parts = [self._schema(each, False) for each in shape.parts]
         if shape.kind is Union:
             return _any_of(parts)
@@ -166,7 +167,7 @@ def _needs_code(shapes: Sequence[Shape]) -> bool:
 def _has_further_rules(shape: Shape) -> bool:
     """Return whether `load` can refuse data that matches the schema, apart from the shape's parts and fields."""
     kind = shape.kind
-    if shape.is_model or shape.is_pydantic_type or shape.rules:
+    if shape.is_model or shape.is_pydantic_type or shape.rules or shape.is_closed:
         return True
     if dataclasses.is_dataclass(kind):
         is_generated = (

@@ -12,12 +12,19 @@ from decimal import Decimal
 from enum import Enum
 from functools import cache, cached_property
 from pathlib import PurePath
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 from uuid import UUID
 
 from thaiyyal.contract.introspection import annotation_namespace
-from thaiyyal.contract.type_hints import AnnotationReader
+from thaiyyal.contract.lazy_names import annotations_of, deferred_part, signature_of
+from thaiyyal.contract.type_hints import (
+    AnnotationReader,
+    bind_variables,
+    extra_items_of,
+    union_members,
+    variables_of,
+)
 
 TAG: Final = "$python"
 """The key that names the type of a stored value, where the receiver's annotation cannot tell."""
@@ -35,11 +42,11 @@ ARRAYS: Final[dict[Any, type]] = {
     **dict.fromkeys((abc.Set, abc.MutableSet), set),
 }
 MAPPINGS: Final[dict[Any, type]] = {
-    **{kind: kind for kind in (dict, defaultdict, OrderedDict, Counter)},
+    **{kind: kind for kind in (dict, frozendict, defaultdict, OrderedDict, Counter)},
     **dict.fromkeys((abc.Mapping, abc.MutableMapping), dict),
 }
 _EMPTY: Final = (typing.NoReturn, typing.Never)
-_WRAPPERS: Final = (typing.Annotated, typing.Required, typing.NotRequired, typing.Final)
+_WRAPPERS: Final = (typing.Annotated, typing.Required, typing.NotRequired, typing.ReadOnly, typing.Final)
 _SHAPES_MAX: Final = 2000  # in one annotation; a generic record can refer to ever larger types
 
 
@@ -69,12 +76,14 @@ class Shape:
     def __init__(self, hint: Any, owner: Any, metadata: tuple[Any, ...]) -> None:
         self.hint, self._owner, self.metadata = hint, owner, metadata
         kind = get_origin(hint) or hint
-        self.kind: Any = Union if kind is UnionType else kind
+        self.kind: Any = kind
         self.name: str = getattr(self.kind, "__name__", str(hint))
         is_class = isinstance(kind, type)
         self.is_model = is_class and is_model(kind)
         self.is_named_tuple = is_class and issubclass(kind, tuple) and hasattr(kind, "_fields")
         self.is_typed_dict = is_class and hasattr(kind, "__required_keys__")
+        self._extra_items = extra_items_of(kind) if self.is_typed_dict else None
+        self.is_closed = self._extra_items in _EMPTY
         self.is_dataclass = is_class and dataclasses.is_dataclass(kind)
         self.is_record = self.is_model or self.is_typed_dict or self.is_dataclass
         self.is_pydantic_type = is_class and is_pydantic_type(kind)
@@ -97,12 +106,16 @@ class Shape:
 
     @cached_property
     def parts(self) -> tuple[Shape, ...]:
-        """The members of a union, the items of an array, or the key and the value of a mapping."""
+        """The members of a union, the items of an array, the key and the value of a mapping, or `extra_items`."""
+        if self._extra_items is not None and not self.is_closed:
+            extra = bind_variables(_evaluated(self._extra_items, self.kind), variables_of(self.hint))
+            return (shape_of(extra, self.kind),)
         if self.is_named_tuple:
             return tuple(self.fields.values())
         if self.kind is not Union and self.kind not in ARRAYS and self.kind not in MAPPINGS:
             return ()
-        parts = [shape_of(each, self._owner) for each in get_args(self.hint) if each is not ...]
+        arguments = union_members(self.hint) if self.kind is Union else get_args(self.hint)
+        parts = [shape_of(each, self._owner) for each in arguments if each is not ...]
         if self.kind is Union:
             groups = [each.parts if each.kind is Union and not each.rules else [each] for each in parts]
             return tuple(dict.fromkeys(each for group in groups for each in group))
@@ -126,7 +139,7 @@ class Shape:
     def required(self) -> frozenset[str]:
         """The fields of a dataclass, a `TypedDict` or a named tuple that have no default."""
         if not self.is_typed_dict:
-            parameters = inspect.signature(self.kind).parameters.values()
+            parameters = signature_of(self.kind).parameters.values()
             return frozenset(
                 each.name
                 for each in parameters
@@ -195,10 +208,10 @@ def _resolve(hint: Any, owner: Any) -> Shape:
         elif isinstance(hint, typing.NewType):
             hint = hint.__supertype__
         elif isinstance(hint, typing.TypeVar):
-            hint = hint.__bound__ or Any
+            hint = deferred_part(hint, "bound") or Any
         elif type(owner_alias := origin or hint).__name__ == "TypeAliasType":
-            owner, variables = owner_alias, dict(zip(owner_alias.__type_params__, arguments, strict=False))
-            hint = _bind(_evaluated(owner.__value__, owner), variables)
+            owner = owner_alias
+            hint = bind_variables(_evaluated(deferred_part(owner, "value"), owner), variables_of(hint))
         else:
             is_any = hint in (
                 *_EMPTY,
@@ -226,27 +239,19 @@ def _evaluated(hint: Any, owner: Any) -> Any:
         return type(hint if isinstance(hint, str) else hint.__forward_arg__, (_Undefined,), {})
 
 
-def _bind(hint: Any, variables: dict[Any, Any]) -> Any:
-    """Replace the type variables in a hint."""
-    if isinstance(hint, typing.TypeVar):
-        return variables.get(hint, hint)
-    free = getattr(hint, "__parameters__", ()) if get_origin(hint) else ()
-    return hint[tuple(variables.get(each, each) for each in free)] if free else hint
-
-
 def _class_hints(hint: Any) -> dict[str, Any]:
     kind = get_origin(hint) or hint
-    variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
+    variables = variables_of(hint)
     found: dict[str, Any] = {}
     for base in reversed(vars(kind).get("__orig_bases__", kind.__bases__)):
         if isinstance(origin := get_origin(base) or base, type) and origin.__module__ != "typing":
-            found |= _class_hints(_bind(base, variables))
-    for name, each in inspect.get_annotations(kind).items():
+            found |= _class_hints(bind_variables(base, variables))
+    for name, each in annotations_of(kind).items():
         if name not in found or not hasattr(
             kind, "__required_keys__"
         ):  # A TypedDict repeats its bases' fields.
             default = getattr(getattr(kind, "__dataclass_fields__", {}).get(name), "default", ...)
-            found[name] = _scoped(_bind(_evaluated(each, kind), variables), kind, default)
+            found[name] = _scoped(bind_variables(_evaluated(each, kind), variables), kind, default)
     return found
 
 
@@ -267,7 +272,7 @@ def resolved(annotation: Any, owner: Any, default: Any = ...) -> Any:
 @cache
 def hints_of(function: abc.Callable[..., Any]) -> dict[str, Any]:
     """Return the annotation of each parameter of a function, and of its result as `return`. The default is `Any`."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     hints = {name: (each.annotation, each.default) for name, each in signature.parameters.items()}
     return {
         name: Any if each is signature.empty else resolved(each, function, default)

@@ -18,7 +18,7 @@ from thaiyyal.workflows.errors import MissingAwait
 from thaiyyal.workflows.event_loop import WorkflowLoop
 from thaiyyal.workflows.unused_results import calls_by_line
 
-_CONTAINERS: Final = frozenset({list, tuple, set, dict})
+_CONTAINERS: Final = frozenset({list, tuple, set, dict, frozendict})
 _NESTING_MAX: Final = 3
 
 

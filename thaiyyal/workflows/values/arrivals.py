@@ -6,7 +6,6 @@ host. If bad data reaches the function all the same, the function sets it aside 
 
 from __future__ import annotations
 
-import inspect
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Union
 
@@ -15,6 +14,7 @@ from thaiyyal.contract.conversion.loading import load_shape
 from thaiyyal.contract.conversion.remote_hints import describe
 from thaiyyal.contract.conversion.schemas import SchemaWriter
 from thaiyyal.contract.conversion.shapes import ARRAYS, Shape, shape_of
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.type_hints import Json
 from thaiyyal.workflows.call_sites import call_sites_of
 from thaiyyal.workflows.declarations import DeclaredWorkflow
@@ -36,7 +36,7 @@ class _InputShapes(NamedTuple):
 
 @cache
 def _input_shapes(declared: DeclaredWorkflow) -> _InputShapes:
-    _, *parameters = inspect.signature(declared.function).parameters.values()
+    _, *parameters = signature_of(declared.function).parameters.values()
     hints = hints_of(declared.function)
     named = {
         each.name: shape_of(Union[hints[each.name], None] if each.default is None else hints[each.name])  # noqa: UP007
@@ -82,7 +82,7 @@ def _annotations(declared: DeclaredWorkflow) -> Json:
     """Describe the annotations for the Python client. The name "" stands for all other inputs or signals."""
     named, start, _ = _input_shapes(declared)
     inputs = {name: [each] for name, each in ((start.fields if start else {}) | named).items()}
-    for each in inspect.signature(declared.function).parameters.values():
+    for each in signature_of(declared.function).parameters.values():
         if each.kind is each.VAR_KEYWORD or (start and each.name == BATCH):
             inputs[""] = [shape_of(Any if each.name == BATCH else hints_of(declared.function)[each.name])]
     signals = {

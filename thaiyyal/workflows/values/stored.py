@@ -6,7 +6,6 @@ A function of version 1 sends plain data, and accepts a string, a number or a bo
 from __future__ import annotations
 
 import contextlib
-import inspect
 from collections.abc import Callable, Mapping
 from functools import cache
 from itertools import chain
@@ -17,6 +16,7 @@ from thaiyyal.contract.conversion.comparison import fields_of
 from thaiyyal.contract.conversion.shapes import is_model
 from thaiyyal.contract.defaults import with_fresh_defaults
 from thaiyyal.contract.invocation import hint_of
+from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.step_types import StepFailed
 from thaiyyal.workflows.guards import unguarded
@@ -172,7 +172,7 @@ def load_inputs(
 
 @cache
 def _input_names(function: Callable[..., Any]) -> frozenset[str] | None:
-    _, *parameters = inspect.signature(function).parameters.values()
+    _, *parameters = signature_of(function).parameters.values()
     takes_all = any(each.kind is each.VAR_KEYWORD for each in parameters)
     return None if takes_all else frozenset(each.name for each in parameters)
 
