@@ -61,8 +61,8 @@ class LocalWorkers:
         broker = _LocalBroker(self)
         self._egress = EgressAuthorizer(broker, settings)
         hosts = self._hosts = HostManager(settings, broker, self)
-        hosts.use_packages(self)
-        hosts.use_connections(self)
+        hosts.packages = self
+        hosts.connections = self
         self._pool = WorkerPool(
             slots=1,
             settings=settings,

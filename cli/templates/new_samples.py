@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import click
 
@@ -136,7 +136,7 @@ class SampleCollector:
         yield flow.inputs, {step.id: step.classes for step in flow.steps}
 
     def _apply_overrides(self, name: str, sample: Tree, withheld: Mapping[str, str]) -> Tree:
-        sample = replace_strings(sample, {**self._replaced, **self._options.replace})
+        sample = cast(Tree, replace_strings(sample, {**self._replaced, **self._options.replace}))
         given = {}
         for key, value in self._values.items():
             place = key.removeprefix(f"{name}:")

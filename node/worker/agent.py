@@ -102,33 +102,26 @@ class TaskPool(Protocol):
     @property
     def credits_max(self) -> int:
         """The number of tasks that the pool accepts at once."""
-        ...
 
     def submit(self, frames: Sequence[TaskFrame]) -> None:
         """Run the tasks. Raises `Overloaded`, in which case none of them is accepted."""
-        ...
 
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None:
         """Stop an attempt. With `gently`, it is stopped only if it cooperates."""
-        ...
 
     def lose_writes(self, code: LostCode, reason: str) -> int:
         """Stop all tasks that may write, and return their number."""
-        ...
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         """End the tasks that have not started as Lost. With `cancelled`, the others see `ctx.cancelled`."""
-        ...
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
         """Stop these tasks without harming any other task."""
-        ...
 
     def running(self) -> list[TaskKey]:
         """Return the keys of all tasks in the pool."""
-        ...
 
 
 def key_of_outcome(outcome: TaskOutcome) -> TaskKey:
@@ -201,7 +194,7 @@ class WorkerAgent:
         self._sent_batches: set[int] = set()  # Unacknowledged batches that some leader may have received.
         # An acknowledgement meant for an earlier session must not match any of our batches.
         self._next_number = rng.getrandbits(48) << 12
-        self._confirmed_at = float("-inf")  # send time of the latest acknowledged heartbeat
+        self.confirmed_at = float("-inf")  # send time of the latest acknowledged heartbeat, on `clock`
         self._lease_s = self._settings.lease_s  # as granted by that acknowledgement
         self._had_grace = False
         self._is_idle = False  # according to the last acknowledgement
@@ -424,8 +417,10 @@ class WorkerAgent:
             self._vault_term = message.term
             self._on_vault(message.vault)
         frames = message.tasks
-        if self._returned:
-            self._retract_reassigned(frames)
+        if self._returned:  # No later leader may see the return of a task that is assigned here again.
+            self._retract_returns(
+                (f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames
+            )
         # Check the clock: after a process pause, buffered messages are read before any timer runs.
         if self.is_lease_expired:
             self._return_unstarted(
@@ -455,12 +450,6 @@ class WorkerAgent:
                 or (now.preparing and not sent.preparing)
             ):
                 self._send_heartbeat()
-
-    def _retract_reassigned(self, frames: Iterable[TaskFrame]) -> None:
-        """Retract the returns of tasks that are assigned here again, so that no later leader sees them."""
-        self._retract_returns(
-            [(f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames]
-        )
 
     def _retract_returns(self, keys: Iterable[TaskKey]) -> None:
         """Remove the unacknowledged "not started" outcomes of these tasks.
@@ -568,9 +557,9 @@ class WorkerAgent:
         self.cluster_level = max(message.level, self.cluster_level)
         if message.vault and self._on_vault_meanwhile is not None:
             self._on_vault_meanwhile(message.vault)
-        if message.epoch != self._epoch or message.echo <= self._confirmed_at:
+        if message.epoch != self._epoch or message.echo <= self.confirmed_at:
             return
-        self._confirmed_at, self._lease_s = message.echo, self._settings.lease_s
+        self.confirmed_at, self._lease_s = message.echo, self._settings.lease_s
         if type(message) is HeartbeatTakenFar and 0 < message.longer_s <= lease_extension_s_max:
             self._lease_s += message.longer_s
         if message.rests:
@@ -586,7 +575,7 @@ class WorkerAgent:
         """Delay the next heartbeat if nothing needs the lease and the heartbeat would still be in time."""
         if self._beat is None or self._unacked or (self._pool is not None and self._pool.running()):
             return
-        within_s = self._confirmed_at + self._settings.rest_heartbeat_s - self._clock()
+        within_s = self.confirmed_at + self._settings.rest_heartbeat_s - self._clock()
         beat_at = next_beat(self._loop)
         if beat_at <= self._loop.time() + within_s + _BEAT_TOLERANCE_S:
             self._is_idle = True
@@ -595,7 +584,7 @@ class WorkerAgent:
 
     def _check_lease(self) -> None:
         self._lease = None
-        expires_at = self._confirmed_at + self._lease_s
+        expires_at = self.confirmed_at + self._lease_s
         late = self._clock() - expires_at
         if late < 0:
             self._had_grace = False
@@ -620,14 +609,9 @@ class WorkerAgent:
     # ---- Status and shutdown -------------------------------------------------------------------------------
 
     @property
-    def confirmed_at(self) -> float:
-        """The time at which the last acknowledged heartbeat was sent, on the lease clock."""
-        return self._confirmed_at
-
-    @property
     def may_write_until(self) -> float:
         """The expiry time of the lease, on the lease clock. It is in the past while there is no leader."""
-        return self._confirmed_at + self._lease_s
+        return self.confirmed_at + self._lease_s
 
     @property
     def is_lease_expired(self) -> bool:

@@ -292,7 +292,6 @@ ToRunner = ToConnection | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKe
 class FromReady(Struct, frozen=True, array_like=True, tag=1):
     """Reports that the runner has loaded its modules, set its limits, and is ready for tasks."""
 
-    step_types: list[str]
     is_template: bool = False
 
 

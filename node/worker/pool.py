@@ -35,6 +35,7 @@ import msgspec
 from node import clocks
 from node.errors import Overloaded
 from node.framing import encode_frame
+from node.worker.agent import key_of_outcome
 from node.worker.autoscaling.load import LoadMeter
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.access_hints import handle_access_hint
@@ -73,12 +74,7 @@ from node.worker.resource_limits.limiter import ResourceLimiter
 from node.worker.resource_limits.machine import free_memory_share
 from node.worker.resource_limits.runners import LimitedRunners
 from node.worker.sandbox.runners import SandboxPool
-from node.worker.scheduling.assignment import (
-    SignalLinkProvider,
-    TaskAssigner,
-    TaskKeySource,
-    release,
-)
+from node.worker.scheduling.assignment import SignalLinkProvider, TaskAssigner, TaskKeySource, release
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
@@ -104,6 +100,7 @@ It receives the task, its segment, its result or loss, the Unix times of its ass
 attributes of its HTTP requests by step.
 """
 
+_CLOSED: Final[tuple[LostCode, str]] = "pool_closed", "the worker was shut down"
 _MAINTENANCE_S: Final = 0.25
 _FREE_MEMORY_MIN: Final = 0.1  # With a smaller share, runners are not added for waiting tasks.
 
@@ -146,7 +143,7 @@ class WorkerPool:
         self._access_broker = access_broker
         self._is_unrestricted = is_unrestricted
         self._on_traced = on_traced
-        self._slots = slots
+        self.slots = slots  # the number of CPU tasks that may compute at once
         self._hosts = hosts
         self._default = RunnerGroup(settings, self)
         self._supervisor = self._default.supervisor
@@ -205,7 +202,8 @@ class WorkerPool:
         self._output = PoolOutputBuffer(on_results, on_heartbeats, on_logs or log_to_logger)
         self._is_empty = asyncio.Event()
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
-        self._finished = self._lost = self._reassigned = self._garbage = self._outstanding_peak = 0
+        self.finished = 0  # the number of tasks that have had an outcome
+        self._lost = self._reassigned = self._garbage = self._outstanding_peak = 0
         self._busy_us = 0
         self.on_first_task: Callable[[], None] = lambda: self.resize(1)
         """Called when a task arrives while the pool has no slots. It must call `resize`."""
@@ -218,9 +216,9 @@ class WorkerPool:
         With `is_lazy`, the pool has no slots until its first task arrives.
         """
         if is_lazy:
-            self._slots = 0
-        self._default.least = self._slots
-        await self._supervisor.start(self._slots)
+            self.slots = 0
+        self._default.least = self.slots
+        await self._supervisor.start(self.slots)
 
     async def close(self, *, drain_s: float = 0.0) -> None:
         """Stop all runners. Idempotent.
@@ -231,9 +229,7 @@ class WorkerPool:
             self._pending_secrets.close()
             for deferred in list(self._pending_secrets.fetches):  # another node may reach the store
                 self._pending_secrets.forget(deferred)
-                self._finish(
-                    deferred, deferred.lost("pool_closed", "the worker was shut down", started=False)
-                )
+                self._finish(deferred, deferred.lost(*_CLOSED, started=False))
         if drain_s > 0 and self._tasks:
             self._is_empty.clear()
             with contextlib.suppress(TimeoutError):
@@ -252,7 +248,7 @@ class WorkerPool:
             self._maintenance.cancel()
         self._stopper.close()
         for dispatch in list(self._tasks.values()):
-            self._finish(dispatch, dispatch.lost("pool_closed", "the worker was shut down", started=False))
+            self._finish(dispatch, dispatch.lost(*_CLOSED, started=False))
         self._output.deliver()
 
     # ---- tasks
@@ -263,16 +259,11 @@ class WorkerPool:
         extra = 0 if self._pending_secrets is None else self._pending_secrets.extra_capacity
         return (self.slots or 1) * (self._settings.cpu_tasks_max + self._settings.io_tasks_max) + extra
 
-    @property
-    def slots(self) -> int:
-        """The number of CPU tasks that may compute at once."""
-        return self._slots
-
     def resize(self, slots: int) -> None:
         """Set the number of runners, without stopping any running task."""
         if slots < 1:
             raise ValueError("a pool needs at least one slot")
-        self._slots, least = slots, slots + self._extra_runners
+        self.slots, least = slots, slots + self._extra_runners
         if self._supervisor.is_closing or least == self._default.least:
             return
         self._default.least = least
@@ -285,7 +276,7 @@ class WorkerPool:
 
     def stop_runners(self) -> None:
         """Stop the shared runners of a pool that is not in use. The next task starts one again."""
-        self._slots = self._default.least = 0
+        self.slots = self._default.least = 0
         for is_io in (True, False):
             self._supervisor.resize(0, is_io=is_io)
 
@@ -325,7 +316,7 @@ class WorkerPool:
         """Stop the runners that are no longer needed. Repeats while there are any that may be stopped."""
         self._maintenance, now, packages = None, clocks.awake(), self.packages
         extra = [group for group in self._groups() if group.has_extra_runners]
-        is_large = any(count > self._slots for group in extra for count in group.supervisor.counts.values())
+        is_large = any(count > self.slots for group in extra for count in group.supervisor.counts.values())
         self._is_memory_low = is_large and free_memory_share() < _FREE_MEMORY_MIN
         for group in extra:
             group.shrink(now, is_urgent=self._is_memory_low)
@@ -358,11 +349,7 @@ class WorkerPool:
         return self._load.demand(clocks.awake(), self._shared_runners(), waiting)
 
     def _all_runners(self) -> list[RunnerSlot]:
-        return (
-            self._shared_runners() + self._limited_runners.runners()
-            if self._limited_runners.runs
-            else self._shared_runners()
-        )
+        return self._shared_runners() + self._limited_runners.runners()
 
     def _shared_runners(self) -> list[RunnerSlot]:
         groups = (*self._groups(), *(() if self.packages is None else self.packages.leaving))
@@ -377,11 +364,6 @@ class WorkerPool:
     def shared_tasks(self) -> int:
         """The number of outstanding tasks, excluding those with `resources`."""
         return len(self._tasks) - len(self._limited_runners.runs) - len(self._limited_runners.waiting)
-
-    @property
-    def finished(self) -> int:
-        """The number of tasks that have had an outcome."""
-        return self._finished
 
     @property
     def is_in_use(self) -> bool:
@@ -407,7 +389,7 @@ class WorkerPool:
                 f"the worker has {len(tasks)} tasks already (limit: {settings.backlog_max} waiting)",
                 limit="backlog_max",
             )
-        if not self._slots and frames:
+        if not self.slots and frames:
             self.on_first_task()
         for frame in frames:
             task = frame.task
@@ -469,11 +451,7 @@ class WorkerPool:
         This includes attempts whose outcomes will be delivered in the next loop iteration. If a report listed them
         neither as running nor as ended, the leader would conclude that they never started, and would repeat writes.
         """
-        ended = [
-            (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
-            for outcome in self._output.outcomes
-        ]
-        return [*self._tasks, *ended]
+        return [*self._tasks, *map(key_of_outcome, self._output.outcomes)]
 
     def stats(self) -> PoolStats:
         """Return a snapshot of the pool's statistics. This is cheap."""
@@ -495,7 +473,7 @@ class WorkerPool:
             waiting_for_plan=self._plans.waiting,
             running_cpu=sum(runner.cpu for runner in all_runners),
             running_io=sum(runner.io for runner in all_runners),
-            finished=self._finished,
+            finished=self.finished,
             lost=self._lost,
             handed_again=self._reassigned,
             runners_started=sum(each.runners_started for each in owners),
@@ -596,8 +574,8 @@ class WorkerPool:
         """
         for backlog in self._backlogs():
             self._requeue(backlog.take_all())
-        slots, self._extra_runners = self.slots, count
-        self.resize(slots or 1)
+        self._extra_runners = count
+        self.resize(self.slots or 1)
 
     def _assign_backlogs(self) -> None:
         """Assign queued tasks to runners with free capacity, using one system call per runner."""
@@ -676,8 +654,8 @@ class WorkerPool:
                 self._output.take_heartbeat(runner, message)
             case FromLog():
                 self._output.take_log(runner, message)
-            case FromHttpRequest():
-                self._take_request(runner, message)
+            case FromHttpRequest() if message.ticket in runner.tasks:  # Only a segment's last step makes one.
+                runner.tasks[message.ticket].requests = {message.step: message.attributes}
             case FromStuck():
                 self._stopper.on_stuck(runner, message.ticket)
             case FromAccessHint():
@@ -721,7 +699,7 @@ class WorkerPool:
             dispatch.runner = dispatch.handle = None
             dispatch.ticket = 0
             if self._supervisor.is_closing:
-                outcome = dispatch.lost("pool_closed", "the worker was shut down", started=started)
+                outcome = dispatch.lost(*_CLOSED, started=started)
             elif (found := outcome_after_runner_loss(lost, ticket, started=started)) is not None:
                 outcome = found
             else:
@@ -772,12 +750,6 @@ class WorkerPool:
         self._assign_backlogs()
         self._retire_if_idle(runner)
 
-    def _take_request(self, runner: RunnerSlot, message: FromHttpRequest) -> None:
-        dispatch = runner.tasks.get(message.ticket)
-        if dispatch is not None:
-            # Only a segment's last step can make a request.
-            dispatch.requests = {message.step: message.attributes}
-
     def _needs_plan(self, plan_hash: bytes) -> bool:
         return self._limited_runners.needs_plan(plan_hash)
 
@@ -792,7 +764,7 @@ class WorkerPool:
         if dispatch.frame.size is not None and self._limited_runners.defer_outcome(dispatch, outcome):
             return
         del self._tasks[dispatch.key]
-        self._finished += 1
+        self.finished += 1
         if dispatch.access_session is not None:
             dispatch.access_session.end()
         if self._stopper.abandoned_writes:

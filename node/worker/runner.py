@@ -46,14 +46,13 @@ from node.caller import DEFAULT_TENANT
 from node.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.interpreter import keep_path_from_other_pythons
 from node.language.codec import use_legacy_encoding
-from node.language.messages import SegmentResult, StepError, Usage
+from node.language.messages import SegmentResult, Usage
 from node.language.packages.steps import step_types_of
 from node.language.steps.base import Services, Settings
 from node.language.v2 import formats
-from node.values.class_keys import DataErased
-from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
+from node.values.encryption import SALT_BYTES, TenantEncryptor
 from node.values.references import full_size
-from node.values.runner_payloads import PayloadLost, RunnerPayloads
+from node.values.runner_payloads import RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
 from node.worker.data_protection.task_transform import TaskTransform
@@ -99,7 +98,14 @@ from node.worker.runtime.attempts import (
 from node.worker.runtime.background_loop import BackgroundLoop, StepThreads
 from node.worker.runtime.fork_server import can_fork, open_descriptors, serve_forks
 from node.worker.runtime.io_tasks import IoTasks
-from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
+from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, SegmentExecutor
+from node.worker.runtime.task_results import (
+    failed_result,
+    protect_failed_result,
+    sanitize_error,
+    stopped_result,
+    too_large_result,
+)
 from node.worker.runtime.usage import (
     are_descriptors_used_up,
     is_memory_used_up,
@@ -108,7 +114,6 @@ from node.worker.runtime.usage import (
 )
 from node.worker.runtime.zombie_reaper import RunnerZombieReaper
 from node.worker.shared_page import CPU_STARTED_NS, CPU_TICKET, LAST_STARTED, SAVED_BYTES, SharedPage
-from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
 from thaiyyal.contract.log_lines import printable
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 from thaiyyal.host.loading import path_for_other_user, reserves_addresses
@@ -148,9 +153,7 @@ class RunnerRuntime:
         self._segments = segments
         self._plans: dict[bytes, LoadedPlan] = {}  # owned by the reader thread
         self._encryptors: dict[str, TenantEncryptor] = {}  # by tenant; owned by the reader thread
-        self._unstarted: dict[
-            int, RunningAttempt
-        ] = {}  # The thread that removes an attempt decides its fate.
+        self._unstarted: dict[int, RunningAttempt] = {}  # The thread that removes one decides its fate.
         self._queue: queue.SimpleQueue[RunningAttempt | IoTasks] = queue.SimpleQueue()  # for the main thread
         self._writes: WeakValueDictionary[int, RunningAttempt] = WeakValueDictionary()
         """The writes by ticket. The reader thread flags them directly, because a step may block the event loop."""
@@ -161,8 +164,7 @@ class RunnerRuntime:
         self._is_worn = False
         self._directory = os.readlink("/proc/self/cwd")  # Unlike `getcwd`, this accepts a deleted one.
         self._io: IoTasks | None = None
-        self._background = BackgroundLoop()
-        self._background.new_event_loop = self._new_event_loop
+        self._background = BackgroundLoop(self._new_event_loop)
         self._streams = capture_output(outbox, settings.log_line_bytes_max)
         outbox.call_connection = lambda step, request: asyncio.run_coroutine_threadsafe(
             run_call(segments.services, call_through_node, step, request), self._background.running_loop()
@@ -328,15 +330,12 @@ class RunnerRuntime:
 
     def _stop(self, stop: ToStop) -> None:
         if (attempt := self._unstarted.pop(stop.ticket, None)) is not None:
-            result = protect_failed_result(attempt, _stopped_result(attempt, stop))
+            result = protect_failed_result(attempt, stopped_result(attempt, stop))
             self._outbox.send(FromResults([(attempt.ticket, _encode(result), 0)]))
         elif self._io is not None:
             self._io.request_stop(stop)
         elif (attempt := self._cpu_running) is not None and attempt.ticket == stop.ticket:
-            attempt.stop, attempt.cancelled = (
-                stop,
-                True,
-            )  # If the step ignores this, the node kills the process.
+            attempt.stop, attempt.cancelled = stop, True  # If the step ignores this, the node kills it.
             self._background.cancel(attempt)
         self._outbox.broker_client.interrupt_secret_waits(stop)
 
@@ -454,11 +453,11 @@ class RunnerRuntime:
         elif (stop := attempt.stop or attempt.interrupted) is not None and (
             stop.code == "timeout" or (attempt.interrupted if outcome.error else attempt.has_seen_stop)
         ):  # A stopped step may have returned early with an incomplete result.
-            outcome = protect_failed_result(attempt, _stopped_result(attempt, stop))
+            outcome = protect_failed_result(attempt, stopped_result(attempt, stop))
         error = outcome.error
         if error is not None:
             self._outbox.flush_heartbeats()
-            error = _sanitize_error(error)
+            error = sanitize_error(error)
         is_measured = wall_us > MEMORY_MEASURED_FROM_US and (
             self._io is None or cpu_us > MEMORY_MEASURED_FROM_US
         )
@@ -487,28 +486,8 @@ class RunnerRuntime:
         if outcome.spawn is not None and attempt.task.level >= LONG_LOOPS_LEVEL:
             limit = self._settings.loop_bytes_max
         if len(encoded) > limit:
-            encoded = _encode(self._too_large(attempt, outcome, len(encoded), limit))
+            encoded = _encode(too_large_result(attempt, outcome, len(encoded), limit))
         return attempt.ticket, encoded, wall_us
-
-    def _too_large(
-        self, attempt: RunningAttempt, result: SegmentResult, size: int, limit: int
-    ) -> SegmentResult:
-        step_id, step_type = attempt.kind.step_id, attempt.kind.step_type
-        if result.outputs:
-            steps = attempt.loaded.plan.steps
-            largest = max(result.outputs, key=lambda index: len(result.outputs[index]))
-            step_id, step_type = steps[largest].id, steps[largest].type
-        message = f"step type {step_type}: the result is too large: {size} bytes (limit: {limit})"
-        if result.spawn is not None:
-            count, step_id = len(result.spawn.items), attempt.loaded.plan.steps[result.spawn.step].id
-            message = (
-                f"the loop has {count} items, which take {size} bytes (limit: {limit}), so only about "
-                f"{count * limit // size} of them fit; split them across sub_workflow steps"
-            )
-        text = format_step_message(attempt.kind.level, step_id, message)
-        error = StepError("output_too_large", text, step_id, retryable=False)
-        classified = result.marked and msgspec.structs.replace(result.marked, items=[], successor=None)
-        return msgspec.structs.replace(error_result(error), usage=result.usage, marked=classified)
 
 
 def _is_write_cancelled() -> bool:
@@ -520,60 +499,6 @@ def _is_write_cancelled() -> bool:
         return True
     attempt.has_started_write = True
     return False
-
-
-def _stopped_result(attempt: RunningAttempt, stop: ToStop) -> SegmentResult:
-    error = stop_error(attempt.kind, stop)
-    is_write = attempt.loaded.plan.segments[attempt.task.segment].effect == "write"
-    return error_result(
-        msgspec.structs.replace(error, in_doubt=False)
-        if is_write and not attempt.has_started_write
-        else error
-    )
-
-
-def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
-    """Redact and encrypt a failure from outside the steps, whose message may still contain their data."""
-    assert result.error is not None, "a task that failed from outside"
-    policy = attempt.loaded.plan.segments[attempt.task.segment].policy
-    error = attempt.access.protect_error(_sanitize_error(result.error), policy)
-    transform = attempt.access.transform
-    return msgspec.structs.replace(
-        result, error=error, marked=transform and transform.classification_update()
-    )
-
-
-def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResult:
-    """Return the result for a segment that raised an exception instead of reporting an error."""
-    if attempt.stop is not None:
-        return _stopped_result(attempt, attempt.stop)
-    if isinstance(error, ResultLost):
-        cause = failed_result(attempt, error.cause).error
-        assert cause is not None
-        return error_result(msgspec.structs.replace(cause, in_doubt=True))
-    code, message = "internal", f"the runner failed: {type(error).__name__}: {error}"
-    if isinstance(error, asyncio.CancelledError):
-        message = "the step raised CancelledError without being stopped; it may have awaited a cancelled task"
-        failure = make_task_error(attempt.kind, "step_failed", message, type="CancelledError")
-        return error_result(msgspec.structs.replace(failure, in_doubt=attempt.has_started_write))
-    if isinstance(error, DataErased):
-        erased = make_task_error(attempt.kind, "erased", str(error))
-        return error_result(msgspec.structs.replace(erased, retryable=False))
-    if isinstance(error, DecryptionFailed):
-        return error_result(make_task_error(attempt.kind, "seal_broken", str(error)))
-    if isinstance(error, PayloadLost):
-        return error_result(make_task_error(attempt.kind, "payload_lost", str(error)))
-    if isinstance(error, MemoryError):
-        code, message = "out_of_memory", "the step ran out of memory"
-    return error_result(make_task_error(attempt.kind, code, message, type=type(error).__name__))
-
-
-def _sanitize_error(error: StepError) -> StepError:
-    """Make an error safe to encode. Steps can raise errors with invalid Unicode or non-string fields."""
-    code, message, kind = (printable(str(text)) for text in (error.code, error.message, error.type))
-    return StepError(
-        code, message, error.node, bool(error.retryable), kind, printable(error.item), in_doubt=error.in_doubt
-    )
 
 
 def exit_with_children(status: int) -> NoReturn:
@@ -658,17 +583,16 @@ def main() -> None:
     segments = SegmentExecutor(services, RunnerPayloads(Path(payload_dir)) if payload_dir else None, types_of)
     # Do as much as possible before a fork, which must copy each page that it uses.
     runner = RunnerRuntime(settings, outbox, segments, reaper, package, transform_type)
-    ready = FromReady(sorted(step_types))
     gc.freeze()
     if is_template:
-        outbox.send(FromReady([], is_template=True))
+        outbox.send(FromReady(is_template=True))
         own = inbox.fileno(), outbox_socket.fileno(), 1, 2, page_descriptor
         serve_forks(
             inbox, outbox, own, lambda body: segments.preload(msgspec.msgpack.decode(body, type=ToPlan))
         )
     page = SharedPage(page_descriptor)
     os.close(page_descriptor)
-    outbox.send(ready)
+    outbox.send(FromReady())
     if settings.is_sandboxed:  # The runner is unassigned until this point.
         setup, further = receive_first(inbox, splitter, ToSandboxSetup)
         settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)

@@ -234,7 +234,6 @@ class TaskTransport(Protocol):
 
         The frames of one connection arrive in order, at most once each, and without gaps.
         """
-        ...
 
     def handle(
         self,
@@ -244,15 +243,12 @@ class TaskTransport(Protocol):
         on_down: Callable[[str, str], None],
     ) -> None:
         """Register the callbacks. A connection delivers no frames after `on_down`."""
-        ...
 
     def peers_up(self) -> Sequence[str]:
         """Return the connected peers."""
-        ...
 
     def role_of(self, peer: str) -> NodeRole | None:
         """Return the highest role that the peer's certificate allows, or None without TLS."""
-        ...
 
 
 class TaskMessageListener(Protocol):
@@ -260,15 +256,12 @@ class TaskMessageListener(Protocol):
 
     def on_message(self, peer: str, message: TaskMessage) -> None:
         """Handle a message from this node or from a peer."""
-        ...
 
     def on_up(self, peer: str) -> None:
         """Handle a new peer connection."""
-        ...
 
     def on_down(self, peer: str, reason: str) -> None:
         """Handle the loss of a peer connection."""
-        ...
 
 
 class TaskPort:

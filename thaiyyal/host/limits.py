@@ -49,7 +49,8 @@ def confine(
         (resource.RLIMIT_NOFILE, open_files_max),
         (resource.RLIMIT_CORE, 0),
     ):
-        _lower_limit(kind, wanted)
+        limit = min(wanted, resource.getrlimit(kind)[1])
+        resource.setrlimit(kind, (limit, limit))
 
 
 def die_with_parent(parent_pid: int) -> None:
@@ -92,10 +93,3 @@ def _prctl(option: int, value: int) -> None:
     if _LIBC.prctl(option, value, 0, 0, 0) != 0:
         code = ctypes.get_errno()
         raise OSError(code, f"prctl({option}): {os.strerror(code)}")
-
-
-def _lower_limit(kind: int, wanted: int) -> None:
-    hard = resource.getrlimit(kind)[1]
-    if hard != resource.RLIM_INFINITY:
-        wanted = hard if wanted == resource.RLIM_INFINITY else min(wanted, hard)
-    resource.setrlimit(kind, (wanted, wanted))

@@ -29,15 +29,12 @@ class ResizablePool(Protocol):
     @property
     def slots(self) -> int:
         """The current number of runners."""
-        ...
 
     def demand(self) -> float:
         """Return how many runners would be busy if there were enough of them."""
-        ...
 
     def resize(self, slots: int) -> None:
         """Set the number of runners."""
-        ...
 
 
 async def follow_load(pool: ResizablePool, bounds: ScalingLimits, on_change: Callable[[int], None]) -> None:

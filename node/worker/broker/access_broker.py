@@ -65,11 +65,9 @@ class TenantVaultView(Protocol):
 
     def rule_texts(self, tenant: str) -> tuple[str, ...]:
         """Return the cluster-wide policies, followed by the tenant's own."""
-        ...
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
         """Return those of the named secrets that exist. Raises `ThaiyyalError`."""
-        ...
 
 
 class LinkedSecretSource(Protocol):
@@ -81,18 +79,15 @@ class LinkedSecretSource(Protocol):
 
     def stores_of(self, tenant: str) -> Mapping[str, str]:
         """Return the store name of each linked secret. A node with a replica reads them from it."""
-        ...
 
     def expected(self, session: AccessSession) -> list[tuple[str, str]]:
         """Return (step, name) for the secrets to prefetch, so that steps need not wait in a runner."""
-        ...
 
     async def secret(self, session: AccessSession, step: str, name: str, *, is_urgent: bool = False) -> Any:
         """Fetch a secret. Raises `ThaiyyalError`.
 
         This waits while the store is unavailable, but only briefly if `is_urgent` is set.
         """
-        ...
 
 
 class HttpConnectionGrant(NamedTuple):

@@ -39,11 +39,9 @@ class PackageProvider(Protocol):
 
     async def described(self, pin: str) -> PackageDescription:
         """Return a package's description, even if it cannot run here. Raises `NotFound` or `Unavailable`."""
-        ...
 
     async def folder(self, pin: str) -> Path:
         """Return the package's site-packages directory, once it is unpacked. Raises `ThaiyyalError`."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,15 +65,12 @@ class ConnectionProvider(Protocol):
 
         This is called for each task, and must return the same object until the connection changes.
         """
-        ...
 
     async def reach(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
         """Return the host's checked addresses. Raises a `ThaiyyalError` that says what to allow."""
-        ...
 
     def reach_path(self, connection: DecryptedConnection, path: str) -> str:
         """Check a file path, and return its real path. Raises a `ThaiyyalError` that says what to allow."""
-        ...
 
     def tell(self, connection: DecryptedConnection, error: HostFailed | None) -> None:
         """Record that the connection failed for a step or trigger, or that it opened if `error` is None."""
@@ -122,7 +117,6 @@ class TriggerEventStream(Protocol):
         An empty list means that the function has ended. Raises `HostFailed`, but only after all earlier items are
         returned.
         """
-        ...
 
     async def acknowledge(self, count: int) -> None:
         """Acknowledge the oldest `count` taken items of either kind, and wait for the server. Raises `HostFailed`."""

@@ -58,6 +58,7 @@ class VaultFollower(Protocol):
 class HostManager:
     """Starts, shares and stops package hosts. Coroutines raise `HostFailed` or another `ThaiyyalError`."""
 
+    # Features set the two providers before the first host is requested.
     packages: PackageProvider
     connections: ConnectionProvider
     # Set by the pool. Raises `OSError` if sandboxes are unavailable.
@@ -76,14 +77,6 @@ class HostManager:
         self._timer: asyncio.Handle | None = None
         self._reconciled = asyncio.Event()
         self._is_closed = False
-
-    def use_packages(self, packages: PackageProvider) -> None:
-        """Set the package provider. Call before the first host is requested."""
-        self.packages = packages
-
-    def use_connections(self, connections: ConnectionProvider) -> None:
-        """Set the connection provider. Call before the first host is requested."""
-        self.connections = connections
 
     def pids(self) -> list[int]:
         """Return the process IDs of the running hosts."""

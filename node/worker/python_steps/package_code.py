@@ -135,9 +135,7 @@ class PackageCode:
 
     def _metered(self, result: Value) -> Value:
         for meter, amount in unreported_meters(self._pin, result).items():
-            with suppress(
-                step_types.StepFailed
-            ):  # A metering limit must not fail a step that meters nothing itself.
+            with suppress(step_types.StepFailed):  # A limit must not fail a step that meters nothing itself.
                 current_attempt.get().report_metered(meter, amount)
         return result
 
@@ -156,11 +154,8 @@ class PackageCode:
                 f"the package {self._pin} has no step {step.type}", code="package_missing", retryable=False
             )
         name = function_type_name(plan.steps[plan.code_step].step.raw).removeprefix(FUNCTION_PREFIX)
-        declared, log, request = (
-            declarations.registered(),
-            cast(Log, attempt.report_log),
-            cast(Any, step.data),
-        )
+        declared = declarations.registered()
+        log, request = cast(Log, attempt.report_log), cast(Any, step.data)
         try:
             if request["session"] is None:
                 with self._module_context.apply():

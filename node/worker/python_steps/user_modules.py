@@ -28,9 +28,7 @@ def import_user_module(name: str) -> None:
     if name in _PRODUCT_PACKAGES and not needs_alias:
         raise ModuleNotFoundError(name, name=name)
     if package in _PRODUCT_PACKAGES and not needs_alias:
-        importlib.import_module(
-            package
-        )  # This comes first, so that a file such as `cli.py` cannot replace it.
+        importlib.import_module(package)  # first, so that a file such as `cli.py` cannot replace it
     sys.path.insert(0, directory)
     try:
         if needs_alias:

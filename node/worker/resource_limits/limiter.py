@@ -141,9 +141,7 @@ class ResourceLimiter:
         self.shared_pids: list[Callable[[], Iterable[int]]] = []
         """The functions that return the process IDs of the shared runners, one for each pool of the node."""
         self._free = Counter(amounts_of(size))
-        self._queue: dict[
-            Callable[[], None], ResourceSize
-        ] = {}  # the next task of each waiting pool, oldest first
+        self._queue: dict[Callable[[], None], ResourceSize] = {}  # each pool's next task, oldest first
         self._millicpu_by_processor = dict.fromkeys(sorted(os.sched_getaffinity(0)), 0)
         if size.memory > memory:
             log.warning(

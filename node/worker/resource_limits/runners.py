@@ -228,7 +228,7 @@ class LimitedRunners:
         self._limiter.deprioritize_shared()
         self._start_what_fits()
 
-    # ---- runner events (SupervisorEvents)
+    # ---- runner events (RunnerOwner)
 
     def on_ready(self, runner: RunnerSlot) -> None:
         run = self._run_by_runner[runner]
@@ -267,14 +267,11 @@ class LimitedRunners:
     def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None:
         self._pool.on_output(runner, stream, text)
 
-    def on_lost(self, lost: LostRunner) -> None:
-        self._pool.on_lost(lost)
-
     # ---- cleanup
 
     def _on_exit(self, handle: DedicatedRunner, lost: LostRunner, failure: str) -> None:
         run = self._run_by_runner[handle.runner]
-        self.on_lost(lost)  # This detaches the task from the runner.
+        self._pool.on_lost(lost)  # This detaches the task from the runner.
         self._clean_up(run, lost, failure)
 
     def _clean_up(self, run: LimitedRun, lost: LostRunner, failure: str) -> None:

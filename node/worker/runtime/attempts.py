@@ -221,9 +221,7 @@ class RunningAttempt:
     async def await_secret(self, step: str, name: str) -> Any:
         """Fetch a secret like `secret`, without blocking the event loop."""
         with self._waiting(step):
-            value = await asyncio.wrap_future(
-                self._outbox.broker_client.request_resource(self.ticket, step, "secret", name)
-            )
+            value = await self.await_answer(step, "secret", name)
         self.hide(name, value)
         return value
 

@@ -50,9 +50,9 @@ class StepThreads(ThreadPoolExecutor):
 class BackgroundLoop:
     """Lets the main thread wait for coroutines. `loop` is None until one has run."""
 
-    def __init__(self) -> None:
+    def __init__(self, new_event_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
-        self.new_event_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop
+        self._new_event_loop = new_event_loop
 
     def wait[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of the current attempt, and block until it has ended, even if it is cancelled."""
@@ -80,7 +80,7 @@ class BackgroundLoop:
         """Return the loop, and start it if needed. May be called from any thread."""
         with _starting:
             if self.loop is None:
-                self.loop = self.new_event_loop()
+                self.loop = self._new_event_loop()
                 Context().run(
                     threading.Thread(target=run_loop, args=[self.loop], name="loop", daemon=True).start
                 )

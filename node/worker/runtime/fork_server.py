@@ -54,10 +54,8 @@ def can_fork(descriptors_before: Set[int]) -> bool:
             defaults["random"] = random.SystemRandom()
     if not open_descriptors() <= descriptors_before or any(map(_is_own_generator, gc.get_objects())):
         return False
-    with (
-        warnings.catch_warnings()
-    ):  # Libraries such as OpenBLAS stop their threads at a fork, and restart them later.
-        warnings.simplefilter("ignore", DeprecationWarning)
+    # Libraries such as OpenBLAS stop their threads at a fork, and restart them later.
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
         if not (pid := os.fork()):
             os._exit(0)
     os.waitpid(pid, 0)
@@ -136,7 +134,7 @@ def _prepare_urlopen(module: Any) -> None:
 
 def _fill_free_blocks() -> None:
     """Occupy the gaps in Python's heap. Otherwise each new object of a fork would copy a page of the template."""
-    sys._clear_type_cache()  # Otherwise a fork writes to each name that it evicts from this cache.
+    sys._clear_internal_caches()  # Otherwise a fork writes to each name that it evicts from the type cache.
     gc.collect()
     for size in range(16, 513, 16):
         for _ in range(64):

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import Context, copy_context
+from itertools import groupby
 from types import FrameType
 from typing import Any, Final
 
@@ -112,18 +113,22 @@ class IoTasks:
             raise asyncio.CancelledError
 
     def _start(self, attempts: list[RunningAttempt]) -> None:
-        """Give each attempt a task. The turns of suspended functions never wait, so they run at once, as a batch."""
-        turns = []
-        for attempt in attempts:
-            metered = _Metered(self._run(attempt), attempt, self)
-            if attempt.kind.is_turn and attempt.kind.steps_total == 1 and has_session(attempt.task.resume):
-                turns.append(metered)
-            else:
-                attempt.background = asyncio.Task(metered, loop=self._loop)
-        with self._around_turns() if turns else nullcontext():
-            for metered in turns:
+        """Schedule the attempts in ticket order, on which `LAST_STARTED` relies."""
+        for are_turns, group in groupby(attempts, _is_later_turn):
+            if are_turns:
+                self._loop.call_soon(self._run_turns, list(group))
+                continue
+            for attempt in group:
+                attempt.background = asyncio.Task(
+                    _Metered(self._run(attempt), attempt, self), loop=self._loop
+                )
+
+    def _run_turns(self, turns: list[RunningAttempt]) -> None:
+        """Run turns of suspended functions as a batch. They never wait, so they need no tasks."""
+        with self._around_turns():
+            for attempt in turns:
                 try:
-                    copy_context().run(metered.send, None)
+                    copy_context().run(_Metered(self._run(attempt), attempt, self).send, None)
                 except StopIteration:
                     pass
                 except Exception as error:  # The other turns must still run.
@@ -136,8 +141,6 @@ class IoTasks:
         attempt = current_attempt.get(None)
         if isinstance(attempt, RunningAttempt) and asyncio.iscoroutine(coroutine):
             coroutine = _Metered(coroutine, attempt, self)
-        if options.get("eager_start") is None:
-            options.pop("eager_start", None)
         return asyncio.Task(coroutine, loop=loop, **options)
 
     async def _run(self, attempt: RunningAttempt) -> None:
@@ -198,6 +201,10 @@ class IoTasks:
     def _check_stopped(self, ticket: int) -> None:
         if ticket in self.running:
             self._stuck(ticket)
+
+
+def _is_later_turn(attempt: RunningAttempt) -> bool:
+    return attempt.kind.is_turn and attempt.kind.steps_total == 1 and has_session(attempt.task.resume)
 
 
 def _is_standard(file: str) -> bool:

@@ -84,14 +84,10 @@ class SegmentExecutor:
     ) -> None:
         """Create the executor. `payloads` loads offloaded values and stores large results."""
         self._step_types_of = step_types_of
-        self._services = services
+        self.services = services
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
         self._preloaded: deque[tuple[ToPlan, LoadedPlan]] = deque(maxlen=_PRELOADED_MAX)
-
-    @property
-    def services(self) -> Services:
-        return self._services
 
     def preload(self, plan: ToPlan) -> None:
         """Compile a plan in a template, so that its forks share it. Raises `DefinitionInvalid`."""
@@ -113,11 +109,11 @@ class SegmentExecutor:
             registry |= self._step_types_of(package)
             package_of |= dict.fromkeys(package.runnable, package)
         try:
-            plan = compile_plan(load(definition, registry=registry), self._services.settings)
+            plan = compile_plan(load(definition, registry=registry), self.services.settings)
         except LoadError as error:
             raise DefinitionInvalid(error.text) from error
         async_segments = plan.async_segments
-        needs_modules = bool(self._services.step_types) and any(
+        needs_modules = bool(self.services.step_types) and any(
             self._is_python(each.step) and python_name(each.step, plan.level) not in package_of
             for each in plan.steps
         )
@@ -167,7 +163,7 @@ class SegmentExecutor:
         return LoadedPlan(plan, kinds, LinkedApprovals(plan) if has_links else None, frozenset(synchronous))
 
     def _is_python(self, step: Step) -> bool:
-        return step.type == "task" or step.type in self._services.step_types
+        return step.type == "task" or step.type in self.services.step_types
 
     def _secrets_of(self, steps: Iterable[Step]) -> list[str]:
         """Return the names of the secrets that the templates of these steps and their connections read."""
@@ -175,7 +171,7 @@ class SegmentExecutor:
         for step in steps:
             if isinstance(step.data, StepData):
                 found |= step.data.secrets
-                found |= client_secrets(step.data.get("client"), self._services.http_clients)
+                found |= client_secrets(step.data.get("client"), self.services.http_clients)
         return sorted(found)
 
     def _reads_of(self, steps: Iterable[Step]) -> Iterator[tuple[str, str]]:
@@ -184,7 +180,7 @@ class SegmentExecutor:
             if isinstance(step.data, StepData):
                 names, client = step.data.secrets, step.data.get("client")
                 if step.type == "http" and type(client) is str and "{{" not in client:
-                    names |= client_secrets(client, self._services.http_clients)
+                    names |= client_secrets(client, self.services.http_clients)
                 yield from ((step.id, name) for name in sorted(names))
 
     def run_now(
@@ -210,7 +206,7 @@ class SegmentExecutor:
         )
 
     def _services_for(self, access: TaskAccess, loaded: LoadedPlan, task: Task) -> Services:
-        services = self._services if task.stops is None else replace(self._services, redactor=access)
+        services = self.services if task.stops is None else replace(self.services, redactor=access)
         if access.transform is not None and access.transform.has_messages:
             services = replace(services, filled_texts=access.transform.filled_texts)
         if access.history is not None:

@@ -29,7 +29,7 @@ def is_memory_used_up() -> bool:
     """Return whether this process still holds three quarters of its memory limit, which suggests a leak."""
     pages = _read("/proc/self/statm").split()
     return any(
-        0 < resource.getrlimit(kind)[0] * 0.75 < int(pages[field]) * resource.getpagesize()
+        resource.getrlimit(kind)[0] * 0.75 < int(pages[field]) * resource.getpagesize()
         for kind, field in ((resource.RLIMIT_AS, 0), (resource.RLIMIT_DATA, 5))
     )
 

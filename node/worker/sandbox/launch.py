@@ -90,7 +90,7 @@ def _limit_processes(processes_max: int) -> None:
     limit to root.
     """
     hard = resource.getrlimit(resource.RLIMIT_NPROC)[1]
-    if processes_max and (hard == resource.RLIM_INFINITY or hard > processes_max):
+    if processes_max and hard > processes_max:
         resource.setrlimit(resource.RLIMIT_NPROC, (processes_max, processes_max))
     if os.access(_OOM_SCORE, os.W_OK):
         _write(_OOM_SCORE, "1000")  # so that the node survives

@@ -38,7 +38,7 @@ from node.worker.settings import WorkerSettings
 from node.worker.shared_limit import SharedLimit
 from node.worker.supervision.child_process import LaunchSpec
 from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
-from node.worker.supervision.supervisor import SupervisorEvents, log_loss
+from node.worker.supervision.supervisor import RunnerOwner, SupervisorEvents, log_loss
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -146,11 +146,7 @@ class SandboxPool:
     def profile_for(self, dispatch: Dispatch) -> SandboxProfile | None:
         """Return the task's profile under the current policies, or None if it needs no sandbox."""
         policy = self._policy_for(dispatch)
-        return (
-            None
-            if policy is None or dispatch.access_session is None
-            else sandbox_profile_for(policy, workload_of(dispatch))
-        )
+        return None if policy is None else sandbox_profile_for(policy, workload_of(dispatch))
 
     def reject_if_unsupported(self, dispatch: Dispatch, profile: SandboxProfile) -> bool:
         """Finish the task and return True if this node cannot provide a sandbox with this profile."""
@@ -170,7 +166,7 @@ class SandboxPool:
         profile: SandboxProfile,
         settings: WorkerSettings,
         wrap_launch: Callable[[LaunchSpec], LaunchSpec],
-        events: SupervisorEvents,
+        events: RunnerOwner,
         on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
     ) -> SandboxedRunner:
         """Start a runner that the caller owns and that takes no slot here. Raises `OSError`."""
@@ -478,8 +474,6 @@ def _slot_of(lane: SandboxLane, each: SandboxedRunner) -> SandboxSlot:
         return SandboxSlot(lane, tenant, "kept", 0.0)
     if runner.is_leaving:
         return SandboxSlot(lane, tenant, "leaving", each.draining_since)
-    return (
-        SandboxSlot(lane, tenant, "busy", each.ready_at)
-        if runner.tasks
-        else SandboxSlot(lane, tenant, "idle", each.used_at)
-    )
+    if runner.tasks:
+        return SandboxSlot(lane, tenant, "busy", each.ready_at)
+    return SandboxSlot(lane, tenant, "idle", each.used_at)

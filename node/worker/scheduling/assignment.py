@@ -33,15 +33,12 @@ class TaskKeySource(Protocol):
 
         Raises `ThaiyyalError` if they are not available on this node.
         """
-        ...
 
     def class_key(self, tenant: str) -> bytes | None:
         """Return the key for the tenant's classified values. Raises `ThaiyyalError`."""
-        ...
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
         """Return those of the named secrets that exist. Raises `ThaiyyalError`."""
-        ...
 
 
 class SignalLinkProvider(Protocol):
@@ -49,7 +46,6 @@ class SignalLinkProvider(Protocol):
 
     def convert(self, execution_id: str) -> LinkSigner:
         """Return the execution's link signer. Raises `ThaiyyalError` if this node cannot create links."""
-        ...
 
 
 class TaskAssigner:

@@ -89,11 +89,7 @@ class TaskHandover:
         self._given_up = {each for each in self._given_up if self._tasks.get(each.key) is each}
         for dispatch in self._given_up:
             runner = dispatch.runner
-            if (
-                runner is not None
-                and runner.kill_reason is None
-                and self._given_up.issuperset(runner.tasks.values())
-            ):
+            if runner is not None and self._given_up.issuperset(runner.tasks.values()):
                 runner.kill(KillReason("runner_replaced", "other nodes have taken over all of its tasks"))
         if self._given_up:
             asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._kill_abandoned_runners)

@@ -67,10 +67,9 @@ class PoolOutputBuffer:
         line = LogLine(message.text, message.stream, runner.process.pid, fields=message.fields)
         dispatch = runner.tasks.get(message.ticket)
         if dispatch is not None:
-            step = message.step or (dispatch.profile.kind.step_id if dispatch.profile is not None else "")
+            assert dispatch.profile is not None
             execution_id, segment, path, attempt = dispatch.key
-            kind = dispatch.profile.kind if dispatch.profile is not None else None
-            is_turn = kind is not None and kind.is_turn
+            kind = dispatch.profile.kind
             line = LogLine(
                 message.text,
                 message.stream,
@@ -78,9 +77,9 @@ class PoolOutputBuffer:
                 execution_id,
                 segment,
                 path,
-                1 if is_turn else try_number_of(attempt),  # The turns of a function are not retries.
+                1 if kind.is_turn else try_number_of(attempt),  # The turns of a function are not retries.
                 fields=message.fields,
-                step=step,
+                step=message.step or kind.step_id,
             )
         self._log_lines.append(line)
         self._schedule_delivery()

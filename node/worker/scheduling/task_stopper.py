@@ -101,11 +101,8 @@ class TaskStopper:
             or dispatch.gently
         ):
             return
-        words, interval_s, is_late = (
-            runner.process.page.words,
-            self._settings.stop_grace_s,
-            loop.time() >= deadline,
-        )
+        words, interval_s = runner.process.page.words, self._settings.stop_grace_s
+        is_late = loop.time() >= deadline
         if dispatch.key in self.abandoned_writes or (is_late and words[CPU_TICKET] == ticket):
             reason = f"one of its tasks did not stop when requested ({stop.code})"
             runner.kill(KillReason("runner_replaced", reason, ticket, dispatch.stop_error(stop)))

@@ -11,10 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from node.descriptors import open_process
-from node.helper_process import (
-    reap,
-    spawn,
-)
+from node.helper_process import reap, spawn
 
 READ_BYTES: Final = 256 * 1024
 OUTPUT_LINE_BYTES_MAX: Final = 8192  # for output that C code writes to the standard streams
@@ -135,7 +132,7 @@ class ChildProcess:
     def _watch(self) -> None:
         self._inbox.setblocking(False)
         self._outbox.setblocking(False)
-        self._loop.add_reader(self._outbox.fileno(), self._read)
+        self._loop.add_reader(self._outbox.fileno(), self._read_once)
         self._loop.add_reader(self._pidfd, self._on_pidfd_ready)
         for name, pipe in zip(("stdout", "stderr"), self._child.channels.outputs, strict=True):
             os.set_blocking(pipe, False)
@@ -189,9 +186,6 @@ class ChildProcess:
         del self._unsent[:sent]
         if not self._unsent:
             self._loop.remove_writer(self._inbox.fileno())
-
-    def _read(self) -> None:
-        self._read_once()
 
     def _read_once(self) -> bool:
         """Read from the socket once and deliver the data. Return False if there was none."""

@@ -23,8 +23,6 @@ from node.worker.supervision.child_process import ChildProcess, LaunchSpec, Star
 from thaiyyal.host import wire
 
 _decoder: Final = msgspec.msgpack.Decoder(FromRunner)
-
-
 _DIRECT_LAUNCH: Final = LaunchSpec()
 
 

@@ -95,7 +95,7 @@ def _limit_memory() -> None:
     with open("/proc/self/statm") as sizes:
         wanted = int(sizes.read().split()[5]) * resource.getpagesize() + memory_bytes_max
     hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
-    wanted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    wanted = min(wanted, hard)
     resource.setrlimit(resource.RLIMIT_DATA, (wanted, wanted))
 
 

@@ -112,7 +112,7 @@ async def _ready() -> _Engine:
         if engine.process.poll() is None:
             return engine
         engine.kill()
-    if 0 <= (addresses := resource.getrlimit(resource.RLIMIT_AS)[0]) < _ADDRESSES_BYTES_MIN:
+    if (addresses := resource.getrlimit(resource.RLIMIT_AS)[0]) < _ADDRESSES_BYTES_MIN:
         raise StepFailed(
             f"JavaScript cannot start: this host is limited to {addresses >> 20} MiB of address space; V8 needs more. "
             "Run it on a node that supports `reserves_addresses`, and has no `ulimit -v`",

@@ -43,7 +43,7 @@ def main() -> None:
     os.environ.clear()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     hard = resource.getrlimit(resource.RLIMIT_AS)[1]
-    most = memory_bytes_max if hard == resource.RLIM_INFINITY else min(hard, memory_bytes_max)
+    most = min(hard, memory_bytes_max)
     resource.setrlimit(resource.RLIMIT_AS, (most, most))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     names: dict[str, Any] = runpy.run_path(script)

@@ -52,8 +52,8 @@ class Rig(PoolUnderTest):
         self.rules, self.told, self.heard, self.accepted, self.closed = "", [], [], 0, 0
         access_broker = AccessBroker(self)
         self.hosts = HostManager(WorkerSettings(**settings), access_broker, self)
-        self.hosts.use_packages(self)
-        self.hosts.use_connections(self)
+        self.hosts.packages = self
+        self.hosts.connections = self
         super().__init__(door=access_broker, hosts=self.hosts, load=(), **settings)
 
     def frame(self, step_type, *, tenant="shop", data=None, **options):

@@ -20,7 +20,7 @@ from node.worker.messages import RunnerSettings, SegmentKind, Task, ToStop
 from node.worker.runtime.attempts import RunnerOutbox, RunningAttempt
 from node.worker.runtime.io_tasks import IoTasks
 from node.worker.runtime.segment_executor import LoadedPlan
-from node.worker.shared_page import LOOP_TICKET, PAGE_BYTES
+from node.worker.shared_page import LAST_STARTED, LOOP_TICKET, PAGE_BYTES
 from tests.transcripts import transcribed
 
 DONE = SegmentResult({}, (), None, {})
@@ -235,6 +235,25 @@ def test_the_turns_of_suspended_functions_run_as_one_batch_without_tasks(harness
     first, suspended = b"\x94\xc0", b"\x94\xa1s"
     harness.withdrawn.add(3)
     harness.start_turns({1: first, 2: suspended, 3: suspended, 4: suspended}, turn)
-    assert [harness.next_end() for _ in range(3)] == [(2, DONE), (4, DONE), (1, DONE)]
-    assert (harness.batches, seen) == (1, [(2, False, 0), (4, False, 0), (1, True, 0)])
+    assert [harness.next_end() for _ in range(3)] == [(1, DONE), (2, DONE), (4, DONE)]
+    assert (harness.batches, seen) == (1, [(1, True, 0), (2, False, 0), (4, False, 0)])
     assert harness.flushed.wait(WAIT_S)
+
+
+def test_turns_do_not_overtake_tasks_with_lower_tickets(harness: Harness):
+    """After a crash, the node counts every ticket up to `LAST_STARTED` as started."""
+    started = []
+
+    async def record() -> SegmentResult:
+        started.append(harness.words[LAST_STARTED])
+        return DONE
+
+    first, suspended = b"\x94\xc0", b"\x94\xa1s"
+    both_sent = threading.Event()
+    harness.loop.call_soon_threadsafe(both_sent.wait)
+    harness.start(1, record)
+    harness.start_turns({2: suspended, 3: first, 4: suspended, 5: first}, record)
+    both_sent.set()
+    for _ in range(5):
+        harness.next_end()
+    assert started == [1, 2, 3, 4, 5]

@@ -24,10 +24,10 @@ from node.worker.http_steps.client import AiohttpClient
 from node.worker.messages import FromBrokerRequest, RunnerSettings, ToResponse
 from node.worker.python_steps.package_errors import hides_possible_write
 from node.worker.python_steps.user_steps import adapt, current_attempt
-from node.worker.runner import _sanitize_error, failed_result
 from node.worker.runtime.attempts import RunningAttempt
 from node.worker.runtime.broker_client import BrokerClient
 from node.worker.runtime.segment_executor import SegmentExecutor
+from node.worker.runtime.task_results import failed_result, sanitize_error
 from thaiyyal import ConnectionFailed, StepContext, StepFailed
 from thaiyyal.step_types import describe
 
@@ -85,7 +85,7 @@ async def outcome(
     except Exception as raised:
         result = failed_result(attempt, raised)
     assert result.error is not None
-    error = msgspec.msgpack.decode(msgspec.msgpack.encode(_sanitize_error(result.error)), type=StepError)
+    error = msgspec.msgpack.decode(msgspec.msgpack.encode(sanitize_error(result.error)), type=StepError)
     return error.code, may_have_taken_effect(error, "pay")
 
 

@@ -29,7 +29,7 @@ class ConnectionService(BackgroundService):
         node.access_broker.register_provider(
             "call", partial(serve_call, node.hosts, partial(_package_of, node))
         )
-        node.hosts.use_connections(provider)
+        node.hosts.connections = provider
 
     async def run(self) -> None:
         await self.errors.run()

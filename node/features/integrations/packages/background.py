@@ -38,7 +38,7 @@ class PackageService(BackgroundService):
             PackageDistributor(node.coordinator, node.calls) if node.coordinator is not None else None
         )
         self._changes = b""  # the leader's change counter
-        node.hosts.use_packages(self.environments)
+        node.hosts.packages = self.environments
         node.catalog.unpacked = self.environments.unpacked
         node.calls.serve(FOLLOW, self._on_sync)
         node.calls.serve(MACHINE, self._on_machine)
