@@ -37,7 +37,6 @@ install_program() {
   promtool) debian prometheus ;;
   qemu) debian qemu-system-x86 linux-image-cloud-amd64 busybox-static ;;
   python-3.11) once python-3.11 conda_environment python=3.11 ;; # Earlier releases run on it.
-  python-3.13) once python-3.13 other_python 3.13 msgspec ;;
   rabbitmq) once rabbitmq conda_environment rabbitmq-server=4.2.5 ;;
   redis) debian redis-server ;;
   rsyslog) debian rsyslog rsyslog-gnutls ;;
