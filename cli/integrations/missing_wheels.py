@@ -17,14 +17,15 @@ from packaging.utils import canonicalize_name, parse_wheel_filename
 from packaging.version import Version
 
 from cli.common import exits
-from cli.integrations.project_wheels import wheels_of
-from cli.integrations.uv_project import UvProject
+from cli.integrations.project_wheels import IndexOptions, wheels_of
+from cli.integrations.uv_project import UvProject, read_project
 from node.coordinator.interface.resources import Wheel
 from node.disk import sha256_of
 from node.errors import RequestInvalid
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+from node.features.integrations.sources.errors import SourceUnusable
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
 
@@ -66,6 +67,7 @@ async def add_missing_wheels(
     versions: Sequence[IncompleteVersion],
     project: UvProject,
     declared: Collection[str] | None,
+    options: IndexOptions,
 ) -> list[str]:
     """Complete each version from the indexes of `project`. Return, for each, why that failed, or "".
 
@@ -73,7 +75,7 @@ async def add_missing_wheels(
     """
     failures = []
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
-        finder = _WheelFinder(project, declared, Path(scratch))
+        finder = _WheelFinder(project, declared, options, Path(scratch))
         for version in versions:
             try:
                 paths = await asyncio.to_thread(finder.missing_from, version)
@@ -88,10 +90,44 @@ async def add_missing_wheels(
     return failures
 
 
+async def complete_bundled(client: Client, stored: Sequence[Package], options: IndexOptions) -> list[str]:
+    """Complete the versions of a bundled integration that earlier releases added. Return a message for each."""
+    if not (versions := await find_incomplete(client, stored)):
+        return []
+    try:
+        project = UvProject() if options.url else read_project(Path())
+    except (SourceUnusable, OSError) as error:
+        raise exits.Stop(str(error), exits.NOT_OK) from None
+    failures = await add_missing_wheels(client, versions, project, None, options)
+    return list(map(describe_result, versions, failures, strict=True))
+
+
+def describe_result(version: IncompleteVersion, failure: str) -> str:
+    """Return the message for a result of `add_missing_wheels`, where a failure is only a warning."""
+    pin = version.package.pin
+    if not failure:
+        return f"{pin}: added the wheels for {version.machine.name}"
+    advice = (
+        f"migrate or cancel its executions, and run: thaiyyal-node integrations delete {pin} --drop-versions"
+    )
+    return f"warning: {describe_failure(version, failure, advice)}"
+
+
+def describe_failure(version: IncompleteVersion, reason: str, advice: str) -> str:
+    """Explain why a version cannot run on a kind of machine, and what to do."""
+    return (
+        f"{version.package.pin} cannot run on {version.machine.name}: {reason.rstrip('.')}. Its executions wait for a "
+        f"node that can run it. Retain such a node, add the wheel to your index, or {advice}"
+    )
+
+
 class _WheelFinder:
     """Downloads single wheels, each only once. Methods raise `exits.Stop`."""
 
-    def __init__(self, project: UvProject, declared: Collection[str] | None, scratch: Path) -> None:
+    def __init__(
+        self, project: UvProject, declared: Collection[str] | None, options: IndexOptions, scratch: Path
+    ) -> None:
+        self._options = options
         self._project = project
         self._declared = declared
         self._scratch = scratch
@@ -149,7 +185,7 @@ class _WheelFinder:
         if (key := (requirement, machine.name, machine.tags)) not in self._fetched:
             try:
                 folder = Path(tempfile.mkdtemp(dir=self._scratch))
-                [self._fetched[key]] = wheels_of([requirement], self._project, machine, folder)
+                [self._fetched[key]] = wheels_of([requirement], self._project, self._options, machine, folder)
             except exits.Stop as error:
                 self._fetched[key] = " ".join(error.message.split())
         if isinstance(found := self._fetched[key], str):

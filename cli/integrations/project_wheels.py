@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from packaging.markers import Marker
@@ -59,20 +60,32 @@ def with_indexes_of(folder: Path | None, index: PackageIndex) -> PackageIndex:
     return replace(index, settings=settings | {"sources": indexed})
 
 
+class IndexOptions(NamedTuple):
+    """The options `--index-url`, `--no-index` and `--find-links`."""
+
+    url: str | None = None
+    is_off: bool = False
+    folders: Sequence[Path] = ()
+
+
 def wheels_of(
-    requirements: Sequence[str], project: UvProject, machine: MachineKind, scratch: Path
+    requirements: Sequence[str],
+    project: UvProject,
+    options: IndexOptions,
+    machine: MachineKind,
+    scratch: Path,
 ) -> list[Path]:
     """Return a wheel for each requirement, such as `lib==1.0`, but none for its dependencies. Raises `Stop`.
 
     The project's indexes, sources and credentials apply. Its lock file, constraints and overrides do not.
     """
     project = replace(project, settings=without(project.settings, VERSION_RULES))
-    with using_index(scratch) as index:
+    with using_index(scratch, options.url, options.is_off) as index:
         index = replace(index, settings=project.settings)
-        packages = _packages_in(
-            index.compile(requirements, machine, "--no-deps", *_build_options(project)), machine
+        lock = index.compile(
+            requirements, machine, "--no-deps", *_build_options(project), folders=options.folders
         )
-        entries = [_entry(each, index, machine) for each in packages]
+        entries = [_entry(each, index, machine) for each in _packages_in(lock, machine)]
         return index.fetch_with_uv(entries, machine, partial(_stored_requirements, {}))
 
 

@@ -9,7 +9,13 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from cli.common import exits
-from cli.integrations.missing_wheels import IncompleteVersion, add_missing_wheels, find_incomplete
+from cli.integrations.missing_wheels import (
+    add_missing_wheels,
+    describe_failure,
+    describe_result,
+    find_incomplete,
+)
+from cli.integrations.project_wheels import IndexOptions
 from cli.integrations.uv_project import read_project
 from cli.project.dependencies import Dependencies
 from cli.ui.output import abbreviate_list
@@ -53,29 +59,18 @@ async def plan_missing_wheels(
         declared = {canonicalize_name(each.name) for each in requirements} if dependencies else None
         lines = []
         for version, failure in zip(
-            versions, await add_missing_wheels(client, versions, project, declared), strict=True
+            versions,
+            await add_missing_wheels(client, versions, project, declared, IndexOptions()),
+            strict=True,
         ):
-            if not failure:
-                lines.append(f"{version.package.pin}: added the wheels for {version.machine.name}")
-            elif version.package.version == current:
+            if failure and version.package.version == current:
                 item.failures.append(
-                    _describe_failure(version, failure, "change the requirement and deploy again")
+                    describe_failure(version, failure, "change the requirement and deploy again")
                 )
             else:
-                advice = (
-                    "migrate or cancel its executions, and run: "
-                    f"thaiyyal-node integrations delete {version.package.pin} --drop-versions"
-                )
-                lines.append(f"warning: {_describe_failure(version, failure, advice)}")
+                lines.append(describe_result(version, failure))
         return lines
 
     changes = [f"+ {each.package.version} for {each.machine.name}" for each in versions]
     item = ResourceItem("wheels", stored[0].name, str(folder), "changed", send, changes)
     return [item]
-
-
-def _describe_failure(version: IncompleteVersion, reason: str, advice: str) -> str:
-    return (
-        f"{version.package.pin} cannot run on {version.machine.name}: {reason.rstrip('.')}. Its executions wait for a "
-        f"node that can run it. Retain such a node, add the wheel to your index, or {advice}"
-    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from cli.project.missing_wheels import plan_missing_wheels
 from cli.project.python_files import StepsInvalid
 from cli.project.steps_package import CodePackage
 from cli.ui.output import abbreviate_list
+from cli.workflows.definition_files import payload_tree
 from cli.workflows.diff_and_merge import with_packages
 from cli.workflows.folder_files import WorkflowFile
 from cli.workflows.folder_plan import (
@@ -28,6 +30,7 @@ from cli.workflows.folder_plan import (
 from node.coordinator.interface.resources import KINDS
 from node.coordinator.payload_validation import CheckReport, check_payload
 from node.coordinator.state.resources.packages import Kind
+from node.feature_levels import LEVEL_0_24
 from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription, shared_names
 from node.language.packages.pins import custom_step_types_in, versions_of
@@ -98,6 +101,30 @@ class ProjectPackages(WorkflowValidator):
             elif not self._own_version and not files.has_invalid_steps:
                 self._reject_deleted_steps(id, file)
             files.workflows.files[id] = self._with_own_version(file)
+        await self._retain_definitions_during_upgrade()
+
+    async def _retain_definitions_during_upgrade(self) -> None:
+        """Leave the workflows of unchanged code as they are, until every node accepts this release's definitions.
+
+        The command can then add wheels in the middle of a rolling upgrade.
+        """
+        workflows = self._files.workflows.files
+        if not (unchanged := {id: file for id, file in workflows.items() if file.package in self._reused}):
+            return
+        level = None
+        with suppress(ApiError):  # A caller who may not view the cluster finds out from the registration.
+            level = (await self.client.cluster.view()).feature_level
+        if level is None or level >= LEVEL_0_24:
+            return
+        for id, file in unchanged.items():
+            with suppress(ApiError):  # The same applies to a workflow that is not registered yet.
+                live = await self.client.get_workflow(id)
+                if live.packages.get(file.package) == self._reused[file.package]:
+                    workflows[id] = replace(file, tree=payload_tree(live.payload))
+        self.notes.append(
+            "some nodes still run the last release: run this command again after the upgrade, to register the "
+            "workflow functions with this release's checks"
+        )
 
     def titles_for(self, kind: Kind, names: Collection[str]) -> set[str]:
         """Return the titles of the planned items that provide any of these steps, connection types or triggers."""

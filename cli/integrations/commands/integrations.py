@@ -89,7 +89,8 @@ def add_command(
 
     SOURCE is the name of a bundled integration (see `thaiyyal-node integrations list`). It can also be NAME or
     NAME==VERSION of a package on an index, a wheel, a folder of wheels, or a folder with a pyproject.toml, which is
-    built locally. Add the same version again to supply wheels for another Python version or CPU architecture.
+    built locally. Add the same version again to supply wheels for another Python version or CPU architecture. For a
+    bundled integration, this also supplies them for the versions that earlier releases added.
 
     The exit status is 1 if a running node does not have the integration afterwards.
 
@@ -104,6 +105,16 @@ def add_command(
     integration = None if is_elsewhere else _by_short_name(source, installed)
     if integration is not None:
         source = "==".join([integration.package, *source.split("==")[1:]])
+        older = [
+            each for each in installed if each.name == integration.package and each.pin != integration.pin
+        ]
+        if not lock and any(each.lacking for each in older):
+            from cli.integrations.missing_wheels import complete_bundled
+            from cli.integrations.project_wheels import IndexOptions
+
+            options = IndexOptions(index_url, no_index, folders)
+            for line in call_node(addresses, lambda client: complete_bundled(client, older, options)):
+                note(line)
     if (
         integration is not None
         and source in (integration.package, integration.pin)

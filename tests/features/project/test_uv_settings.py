@@ -14,7 +14,7 @@ import pytest
 from uv import find_uv_bin
 
 from cli.common import exits
-from cli.integrations.project_wheels import ProjectCollector, collector_for, wheels_of
+from cli.integrations.project_wheels import IndexOptions, ProjectCollector, collector_for, wheels_of
 from cli.project.python_files import StepsInvalid
 from cli.project.scripts import script_packages
 from cli.project.steps_package import CodePackage, build_wheel, local_libraries
@@ -408,10 +408,10 @@ def test_each_platform_gets_its_private_wheel(indexes, tmp_path) -> None:
     uv("lock")
     wheels = uploaded(tmp_path / "scratch", OLD, NEW)
     assert [b"private" in wheels[f"fast-1.0-{each.tags[0]}.whl"] for each in (OLD, NEW)] == [True, True]
-    [added] = wheels_of(["fast==1.0"], code().dependencies.project, NEW, tmp_path)
+    [added] = wheels_of(["fast==1.0"], code().dependencies.project, IndexOptions(), NEW, tmp_path)
     assert content_of(added) == wheels[added.name]
     with pytest.raises(exits.Stop):
-        wheels_of(["fast==2.0"], code().dependencies.project, NEW, tmp_path)
+        wheels_of(["fast==2.0"], code().dependencies.project, IndexOptions(), NEW, tmp_path)
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from packaging.requirements import InvalidRequirement, Requirement
+from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
@@ -166,6 +167,10 @@ class WheelCollector:
             own = [each for each in self._local if each.name == self.name]
             if own and not any(machine.supports(each.file) for each in own):
                 raise WheelResolutionError(error.message) from None
+            if own and not any(
+                SpecifierSet(each.requires_python).contains(machine.python, True) for each in own
+            ):
+                raise WheelResolutionError(f"{error.message}. Upgrade Python on those nodes first.") from None
         self._index.note(f"resolving {self._requested} for {machine.name}")
         locked = self._resolve(machine, [f"{each.name}=={each.version}" for each in self._locked])
         version = next(each.version for each in locked if each.name == self.name)
