@@ -537,8 +537,8 @@ def _check_python(facts: HealthFacts) -> HealthFinding:
             "unknown",
             f"{_builds(slow) if slow == interpreters else which}, "
             "built without optimization; the node is about 1.3 times "
-            "as fast with Debian's Python or the single file",
-            "Run the single file, which includes an optimized Python. Or install with your distribution's "
+            "as fast with an optimized build or the single file",
+            "Run the single file, which includes an optimized Python. Or install with uv's or conda's "
             "Python, or compile yours with --enable-optimizations (docs/get-started/install.md).",
         )
     return HealthFinding("python", "ok", f"{_builds(interpreters)}, built with optimization")
