@@ -24,6 +24,7 @@ from typing import Any, NoReturn
 from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
 from thaiyyal.contract.introspection import check_for_package, describe_step
+from thaiyyal.contract.invocation import call_step as call_step  # Released programs may import it here.
 from thaiyyal.contract.invocation import call_trigger, run_step_function, validate_yielded
 from thaiyyal.contract.lazy_names import signature_of
 from thaiyyal.contract.meters import add_metered

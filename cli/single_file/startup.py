@@ -67,7 +67,7 @@ def _activate_packages(packages: str, tree: str) -> None:
     """
     sys.prefix = sys.exec_prefix = packages
     site.PREFIXES.append(packages)
-    site.addsitepackages(None, [packages])
+    site.addsitepackages(None, [packages])  # type: ignore[arg-type]  # None means the entries of `sys.path`.
     if not _is_pip():
         return
     from urllib.parse import quote

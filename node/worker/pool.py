@@ -458,12 +458,7 @@ class WorkerPool:
         sandboxes, limited, packages = self.sandboxes, self._limited_runners, self.packages
         all_runners, runners = self._all_runners(), [each for each in self._runners if not each.is_io]
         groups = (*self._groups(), *(() if packages is None else packages.leaving))
-        owners = (
-            sandboxes,
-            limited,
-            *([] if packages is None else [packages]),
-            *(each.supervisor for each in groups),
-        )
+        owners = (sandboxes, limited, *filter(None, [packages]), *(each.supervisor for each in groups))
         unplaced = () if packages is None else packages.unplaced.values()
         return PoolStats(
             slots=self.slots,

@@ -522,6 +522,7 @@ def main() -> None:
     splitter = FrameSplitter(int(sys.argv[4]))
     settings, further = receive_first(inbox, splitter, RunnerSettings)
     # Import these before `confine`, because another user may have no permission to read this installation.
+    "host".encode("idna")  # Every socket needs this codec.
     transform_type = (
         pkgutil.resolve_name(settings.task_transform) if settings.task_transform else TaskTransform
     )

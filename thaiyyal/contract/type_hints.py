@@ -161,7 +161,7 @@ class AnnotationReader:
                 schema = self._member_schema(hint, variables, depth)
                 properties[name] = description | schema | public_default(name, default, kind)
                 required += [name] if is_required else []
-            found = {"type": "object", "properties": properties} | (
+            found: dict[str, Any] = {"type": "object", "properties": properties} | (
                 {"required": required} if required else {}
             )
             if (extra := extra_items_of(kind)) not in (None, typing.Never):

@@ -62,10 +62,8 @@ class HostServer:
         try:
             operation, connection_number, *arguments = unpack(body)
             async with use_connection(self._connections.get(connection_number)) as connection:
-                kind, body = (
-                    wire.RESULT,
-                    pack_body(await self._dispatch_operation(number, operation, connection, arguments)),
-                )
+                result = await self._dispatch_operation(number, operation, connection, arguments)
+                kind, body = wire.RESULT, pack_body(result)
         except BaseException as error:  # includes cancellation, which also needs a response
             kind, body = wire.FAILED, pack_failure(error)
         del self._tasks[number]

@@ -151,13 +151,10 @@ def load_step_types(
             import_user_module(module)
         except StepTypeError as error:
             raise StepTypesInvalid(f"module {module}: {error}") from error
-        except ModuleNotFoundError as error:
-            if error.name is not None and f"{module}.".startswith(f"{error.name}."):
-                raise StepTypesInvalid(
-                    f"there is no module {module} on the import path (--load {module})"
-                ) from error
-            raise StepTypesInvalid(_import_failed(module, error)) from error
         except (Exception, SystemExit) as error:
+            if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
+                text = f"there is no module {module} on the import path (--load {module})"
+                raise StepTypesInvalid(text) from error
             raise StepTypesInvalid(_import_failed(module, error)) from error
     for name, declared in registered().items():
         if name in builtin:
@@ -521,19 +518,13 @@ def from_result(value: Any, origin: str) -> Value:
         return value
     try:
         return _from_result(value, None)
-    except _UnsupportedValue as error:
-        raise StepFailed(
-            f"{origin}: the value cannot be passed on: {error}", code="result_not_encodable", retryable=False
-        ) from error
-    except RecursionError as error:
-        raise StepFailed(
-            f"{origin}: the value cannot be passed on: it is nested too deeply, or contains itself",
-            code="result_not_encodable",
-            retryable=False,
-        ) from error
+    except (_UnsupportedValue, RecursionError) as error:
+        why = "it is nested too deeply, or contains itself" if isinstance(error, RecursionError) else error
+        text = f"{origin}: the value cannot be passed on: {why}"
+        raise StepFailed(text, code="result_not_encodable", retryable=False) from error
 
 
-_ValuePath = tuple["_ValuePath", str | int] | None
+type _ValuePath = tuple[_ValuePath, str | int] | None
 """A path as a linked list of (parent path, key or index). A string would copy long keys for each child."""
 
 

@@ -82,7 +82,6 @@ def serve_forks(
     """Serve the node's requests until it is gone. Only forks return, with their descriptors in place of `own`."""
     for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
         stream.flush()
-    "host".encode("idna")  # Otherwise each fork that opens a socket loads this codec.
     if (request_module := sys.modules.get("urllib.request")) and request_module._opener is None:
         with contextlib.suppress(Exception):
             _prepare_urlopen(request_module)

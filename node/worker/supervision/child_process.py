@@ -115,7 +115,14 @@ class ChildProcess:
         self._pidfd, self._inbox, self._outbox = child.pidfd, child.channels.inbox, child.channels.outbox
         self._output_since, self._output_bytes_left = 0.0, OUTPUT_BYTES_PER_S_MAX
         self._outputs: dict[int, tuple[str, bytearray]] = {}
-        self._watch()
+        self._inbox.setblocking(False)
+        self._outbox.setblocking(False)
+        self._loop.add_reader(self._outbox.fileno(), self._read_once)
+        self._loop.add_reader(self._pidfd, self._on_pidfd_ready)
+        for name, pipe in zip(("stdout", "stderr"), self._child.channels.outputs, strict=True):
+            os.set_blocking(pipe, False)
+            self._outputs[pipe] = (name, bytearray())
+            self._loop.add_reader(pipe, self._read_output, pipe)
 
     def _on_data(self, received: bytes) -> None:
         """Handle bytes received from the child."""
@@ -128,16 +135,6 @@ class ChildProcess:
     def _on_exit(self, status: int) -> None:
         """Handle the child's exit. All of its messages have been delivered by now."""
         raise NotImplementedError
-
-    def _watch(self) -> None:
-        self._inbox.setblocking(False)
-        self._outbox.setblocking(False)
-        self._loop.add_reader(self._outbox.fileno(), self._read_once)
-        self._loop.add_reader(self._pidfd, self._on_pidfd_ready)
-        for name, pipe in zip(("stdout", "stderr"), self._child.channels.outputs, strict=True):
-            os.set_blocking(pipe, False)
-            self._outputs[pipe] = (name, bytearray())
-            self._loop.add_reader(pipe, self._read_output, pipe)
 
     @property
     def unsent_bytes(self) -> int:
