@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[2]
 PUBLIC = ROOT.parent / "shared/public/states-language/src/__tests__/definitions"
 RECORDED = ROOT / "tests/data/importing/states/moto.json"
 MOTO = ROOT / "build/tools/moto"
-MOTO_PIN, JSONATA_PIN = "moto[stepfunctions]==5.2.7", "jsonata@2.0.6"
+MOTO_PIN, JSONATA_PIN = "moto[stepfunctions]==5.2.7", "jsonata@2.3.4"
 
 _PAST = "2020-01-01T00:00:00Z"
 _ITEMS = [{"input": {"items": [1, 2], "delivery-partner": "UQS"}}, {"input": {"items": []}}, {"input": {}}]

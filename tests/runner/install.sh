@@ -32,7 +32,7 @@ install_program() {
   old-sqlite) once sqlite-3.26 conda_environment sqlite=3.26.0 ;; # The version of RHEL 8.
   pm4py) once pm4py python_packages pm4py==2.7.23.11 polars==2.2.0 && once logs npm_package pm4js@0.0.28 ;;
   pgbouncer) unpack usr/sbin/pgbouncer pgbouncer libc-ares2 libevent-2.1-7 ;;
-  postgraphile) once graphql npm_package postgraphile@4.14.1 ;;
+  postgraphile) once postgraphile npm_package postgraphile@5.3.0 ;;
   postgres) debian postgresql ;;
   promtool) debian prometheus ;;
   qemu) debian qemu-system-x86 linux-image-cloud-amd64 busybox-static ;;
