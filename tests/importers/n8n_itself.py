@@ -20,6 +20,8 @@ from tests.waiting import eventually, wait_for_process
 VERSION = "1.123.5"
 FOLDER = Path(__file__).parents[2] / "build" / "tools" / "n8n"
 PROGRAM = FOLDER / "node_modules" / "n8n" / "bin" / "n8n"
+NODE_JS = FOLDER.with_name("nodejs-24") / "bin" / "node"
+"""The results were recorded with n8n 1, which refuses to start on a newer Node.js than 24."""
 TIMEOUT_S = 180
 _OWNER = {"email": "ann@example.com", "firstName": "Ann", "lastName": "Test", "password": "Of-the-test-1"}
 _OFF = (
@@ -143,7 +145,7 @@ def n8n() -> Iterator[tuple[N8n, Postgres]]:
     with postgres() as database, tempfile.TemporaryDirectory() as home, tempfile.TemporaryFile() as log:
         port = non_ephemeral_port()
         env = {
-            "PATH": os.environ["PATH"],
+            "PATH": f"{NODE_JS.parent}{os.pathsep}{os.environ['PATH']}",
             "HOME": home,
             "GENERIC_TIMEZONE": "UTC",
             "N8N_LISTEN_ADDRESS": "127.0.0.1",
@@ -159,7 +161,7 @@ def n8n() -> Iterator[tuple[N8n, Postgres]]:
             **{f"N8N_{name}": "false" for name in _OFF},
         }
         process = subprocess.Popen(
-            ["node", PROGRAM, "start"],
+            [NODE_JS, PROGRAM, "start"],
             env={name: str(value) for name, value in env.items()},
             stdin=subprocess.DEVNULL,
             stdout=log,

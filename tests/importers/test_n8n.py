@@ -14,7 +14,7 @@ import pytest
 from node.features.importers.converters.n8n.dates import FORMAT_TOKENS
 from tests.importers.n8n.cases import FILES, data, run_all_in_n8n, run_imported, run_in_n8n, shop
 from tests.importers.n8n.forms import comparisons, in_berlin, model_calls, run_at, run_with_model, values_of
-from tests.importers.n8n_itself import FOLDER, install, n8n
+from tests.importers.n8n_itself import FOLDER, NODE_JS, install, n8n
 from tests.importers.n8n_numbers import numbers
 from tests.importers.runner import run
 from tests.seeds import some
@@ -23,8 +23,8 @@ from tests.support.servers.postgres import POSTGRES
 CASES, ANSWERS = data("cases"), data("answers")
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 with_n8n = pytest.mark.skipif(
-    not IS_SOAK or POSTGRES is None or not shutil.which("npm"),
-    reason="with THAIYYAL_SOAK=1, Node.js 26 and PostgreSQL",
+    not IS_SOAK or POSTGRES is None or not shutil.which("npm") or not NODE_JS.exists(),
+    reason="with THAIYYAL_SOAK=1, npm, and `tests/runner/install.sh nodejs-24 postgres`",
 )
 
 

@@ -27,6 +27,7 @@ install_program() {
   mariadb) debian mariadb-server-core mariadb-client-core ;;
   nginx) debian nginx-light ;;
   node-red-examples) once node-red-examples node_red_examples ;;
+  nodejs-24) once nodejs-24 conda_environment nodejs=24 ;; # For n8n 1.
   oidc-provider) once oauth npm_package oidc-provider@9.17.0 ;;
   ollama) once ollama conda_environment 'ollama=0.24.0=cpu*' && once gguf python_packages gguf==0.19.0 ;;
   old-sqlite) once sqlite-3.26 conda_environment sqlite=3.26.0 ;; # The version of RHEL 8.
