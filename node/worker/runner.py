@@ -534,6 +534,7 @@ def main() -> None:
         close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.handoff_fd})
     if settings.user is not None:
         formats.preload()
+        pkgutil.resolve_name("importlib.metadata._adapters")
     outbox, payload_dir, package = RunnerOutbox(outbox_socket), settings.payload_dir, None
     folder = indirect_folder = "" if settings.package is None else settings.package.folder
     try:

@@ -7,6 +7,7 @@ has exited. The node's side is in node/worker/supervision/template.py.
 
 from __future__ import annotations
 
+import array  # noqa: F401 - `socket.recv_fds` imports it, which another user may be unable to do
 import contextlib
 import gc
 import os

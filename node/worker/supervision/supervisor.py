@@ -266,6 +266,10 @@ class RunnerSupervisor:
             assert self._template is not None
             template, self._template = self._template, None
             is_expected = template.is_ending
+            if (
+                template.pending and not is_expected
+            ):  # Otherwise one that cannot fork is restarted without a pause.
+                self._start_failed(f"the runner exited during startup: {exit_text(status)}")
             template.on_death()
         else:
             self.runners.remove(runner)

@@ -147,6 +147,17 @@ async def test_the_death_of_the_template_loses_only_started_tasks_and_the_pool_r
         assert len(os.listdir("/proc/self/fd")) == descriptors
 
 
+async def test_a_template_that_dies_instead_of_forking_fails_the_start(tmp_path: Path, monkeypatch):
+    (tmp_path / "cannot_fork.py").write_text(
+        "import os, socket\nsocket.recv_fds = lambda inbox, *_: inbox.recv(4) and os._exit(3)\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    under_test = PoolUnderTest(load=("cannot_fork",))
+    with pytest.raises(WorkerStartFailed):
+        await under_test.pool.start()
+    assert under_test.pool.stats().runner_pids == ()
+
+
 async def test_a_task_whose_runners_die_again_and_again_before_it_starts_is_given_up():
     async with running_pool() as under_test:
         under_test.pool.submit([under_test.frame("end_process", data={"how": "exit"}) for _ in range(4)])
