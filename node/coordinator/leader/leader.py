@@ -62,7 +62,7 @@ from node.coordinator.run.extension_points import TimerOwner
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import MembershipTables
 from node.coordinator.state.effects import Effects, ReadyAttempt
-from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
+from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
 
@@ -406,7 +406,7 @@ class Leader:
                 current.append(ready)
             elif ready.execution.status:
                 continue  # It became ready and was terminated in the same batch.
-            elif ready.attempt.number == ready.number and ready.attempt.stage == STAGE_ACTIVE:
+            elif ready.attempt.number == ready.number and ready.attempt.stage == Stage.ACTIVE:
                 # It became ready and started ending in the same batch.
                 self.proposer.submit(c.Withdrawn(*key_of(ready)))
         if current:
@@ -417,7 +417,7 @@ class Leader:
             self.dispatcher.let_end(key)
         for key in fx.held:
             waiting = self.scheduler.withdraw(key)
-            if waiting is not None and waiting.attempt.stage == STAGE_ACTIVE:
+            if waiting is not None and waiting.attempt.stage == Stage.ACTIVE:
                 self.proposer.submit(c.AttemptWithheld(*key))
         for id in fx.breakers:
             self.breakers.on_transition(id)

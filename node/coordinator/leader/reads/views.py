@@ -14,7 +14,6 @@ from node.coordinator.operations import HeartbeatView
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
-from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
 from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
@@ -64,7 +63,7 @@ def status_of(x: Execution, is_running: IsRunning) -> Status:
     status: Status = "queued" if x.active else "waiting"
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
-            if attempt.stage <= STAGE_ACTIVE:
+            if attempt.stage <= Stage.ACTIVE:
                 if x.started_at or is_running((x.id, attempt.segment, scope.path, attempt.number)):
                     return "running"
                 status = "queued"

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE
-from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import is_doomed
 
 
@@ -18,7 +17,7 @@ def is_current(ready: ReadyAttempt) -> bool:
     attempt = ready.attempt
     return (
         attempt.number == ready.number
-        and attempt.stage <= STAGE_ACTIVE
+        and attempt.stage <= Stage.ACTIVE
         and ready.scope.attempts.get(attempt.segment) is attempt
         and ready.scope.failed is None
         and not attempt.is_cancelled

@@ -69,7 +69,6 @@ from node.coordinator.leader.scheduling.worker_selection import (
 )
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.enum_constants import STAGE_QUEUED
 from node.coordinator.state.executions.execution import AttemptKey, Stage
 
 SIZED_AT_ONCE: Final = 32
@@ -385,7 +384,7 @@ class Scheduler:
             best.left -= 1
             if lane.tenant:
                 self.quotas.claim(key, ready)
-            if ready.attempt.stage == STAGE_QUEUED:
+            if ready.attempt.stage == Stage.QUEUED:
                 grants.append(key)
                 best.reserved[key] = PendingGrant(ready, entry.charged_s)
                 self._awaiting_grant[key] = best
@@ -419,7 +418,7 @@ class Scheduler:
                     self._release_grant_reservation(key)
                 else:
                     worker = None
-            elif candidates is not None and not rest and ready.attempt.stage != STAGE_QUEUED:
+            elif candidates is not None and not rest and ready.attempt.stage != Stage.QUEUED:
                 worker = candidates.best(ready, ready.program.costs_s[key[1]])
                 if worker is not None:
                     worker.left -= 1

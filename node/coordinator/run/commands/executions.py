@@ -33,7 +33,6 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.call_history import EventKind
-from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
 from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Gate, Scope, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.key_index import business_key_of
@@ -78,7 +77,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
         x, program, scope, attempt = found
         if not is_usual:
             _record_outcome(t, x, attempt, self)
-        if attempt.stage != STAGE_ACTIVE:
+        if attempt.stage != Stage.ACTIVE:
             t.fx.dropped += 1
             return None
         if self.heartbeat is not None:
@@ -147,7 +146,7 @@ class Lost(_AttemptCommand, frozen=True, tag=3):
         if found is None:
             return None
         _record_outcome(t, found[0], found[3], self)
-        if found[3].stage == STAGE_ACTIVE:
+        if found[3].stage == Stage.ACTIVE:
             error = StepError(self.code, self.reason, None)
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
@@ -177,7 +176,7 @@ class SaveHeartbeat(_AttemptCommand, frozen=True, tag=690):
 
     def apply(self, t: Transition) -> CommandResponse:
         found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
-        if found is not None and found[3].stage == STAGE_ACTIVE:
+        if found is not None and found[3].stage == Stage.ACTIVE:
             found[3].heartbeat, found[3].heartbeat_at = self.details, self.at
         return None
 
@@ -255,7 +254,7 @@ class GrantWrites(InternalCommand, frozen=True, tag=6):
         events: dict[str, WritesGranted] = {}
         for id, segment, path, number in self.attempts:
             found = t.find(id, segment, path, number, LATER)
-            if found is None or found[3].stage != STAGE_QUEUED:
+            if found is None or found[3].stage != Stage.QUEUED:
                 continue
             if id in events:
                 events[id].steps += ((segment, path),)

@@ -17,19 +17,13 @@ from node.coordinator.run.retries.saved_progress import restore_outcome
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.effects import ReadyAttempt
-from node.coordinator.state.executions.enum_constants import (
-    KIND_ACCEPTED,
-    KIND_SCHEDULED,
-    PHASE_OPEN,
-    STAGE_ACTIVE,
-    STAGE_QUEUED,
-)
 from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
     ParentAttempt,
     Scope,
+    SegmentPhase,
     Stage,
 )
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
@@ -90,7 +84,7 @@ def accept(
         priority=priority,
         tags=tags,
         tenant=intern(tenant),
-        journal=[JournalEntry(KIND_ACCEPTED, t.now, text=parent.id if parent is not None else None)],
+        journal=[JournalEntry(EntryKind.ACCEPTED, t.now, text=parent.id if parent is not None else None)],
         timeout_s=timeout_s,
         parent=parent,
         depth=depth,
@@ -166,14 +160,14 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     if segment == program.function_segment:
         begin_function(t, x, program)
     local = program.local[segment]
-    scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
+    scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | SegmentPhase.OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
     if scope.doubts and t.state.level >= INHERITED_DOUBT_LEVEL and not x.has_retry_state:
         attempt.is_unsure = segment in scope.doubts
     if x.retry_state is not None and in_doubt_write(x, program, scope, segment) is not None:
         attempt.is_unsure = True
     scope.attempts[segment] = attempt
-    scheduled = JournalEntry(KIND_SCHEDULED, t.now, segment, scope.path, 1)
+    scheduled = JournalEntry(EntryKind.SCHEDULED, t.now, segment, scope.path, 1)
     if x.migrated is not None:
         attempt.number += x.migrated.times << TRY_BITS
         scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
@@ -233,13 +227,13 @@ def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope,
         if (is_full or t.recorder.answers) and t.recorder.record_lookup(
             LookupKind.WINDOW, is_full, x, scope, attempt
         ):
-            attempt.stage = STAGE_QUEUED
+            attempt.stage = Stage.QUEUED
             x.parked += 1
             t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
             t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
             return
         t.state.granted[queue] = granted + 1
-    attempt.stage = STAGE_ACTIVE
+    attempt.stage = Stage.ACTIVE
     x.active += 1
     t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
 
@@ -251,7 +245,7 @@ def grant_write(t: Transition, x: Execution, program: Program, scope: Scope, att
     decrement_count(t.state.queued, queue)
     x.active += 1
     t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
-    attempt.stage = STAGE_ACTIVE
+    attempt.stage = Stage.ACTIVE
     t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
 
 

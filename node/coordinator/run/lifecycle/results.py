@@ -30,8 +30,8 @@ from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
-from node.coordinator.state.executions.enum_constants import KIND_DONE, PHASE_DONE
-from node.coordinator.state.executions.execution import LIVE, Attempt, Execution, Scope
+from node.coordinator.state.executions.execution import LIVE, Attempt, Execution, Scope, SegmentPhase
+from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON, RESTARTED
 from node.coordinator.state.executions.scopes import is_stopping
@@ -158,7 +158,7 @@ def _value_problem(t: Transition, x: Execution, scope: Scope, result: SegmentRes
 def _done(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
 ) -> None:
-    record_end(t, x, program, scope, attempt, result, KIND_DONE)
+    record_end(t, x, program, scope, attempt, result, EntryKind.DONE)
     if attempt.resume is not None:
         t.count_bytes(x, -len(attempt.resume))
         if attempt.signal and x.calls is not None and scope.body == program.call_body:
@@ -168,7 +168,7 @@ def _done(
     if attempt.edited is not None or attempt.stop is not None:
         drop_edit(t, x, attempt)
     segment = attempt.segment
-    close_attempt(t, x, program, scope, segment, PHASE_DONE)
+    close_attempt(t, x, program, scope, segment, SegmentPhase.DONE)
     if (
         x.saga is not None
         and segment in program.restarts

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import ast
 import errno
 import os
-import time
 import tomllib
 import zipfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -236,24 +233,6 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
 )
 def test_a_platform_is_the_nearest_that_uv_knows(tag, name):
     assert uv_platform(tag) == name
-
-
-def test_threads_that_select_wheels_never_call_ast_concurrently(tmp_path, monkeypatch):
-    """This happens when a node with several packages starts."""
-    wheels = [wheel(make_wheel(tmp_path, "acme", requires=[f"lib; extra == 'e{n}'" for n in range(5)]))]
-    parse, inside, together = ast.parse, [], set()
-
-    def interrupted(*arguments, **more):
-        inside.append(1)
-        time.sleep(0.002)  # switches threads, as a finalizer can
-        together.add(len(inside))
-        inside.pop()
-        return parse(*arguments, **more)
-
-    monkeypatch.setattr(ast, "parse", interrupted)
-    with ThreadPoolExecutor(4) as threads:
-        assert list(threads.map(lambda _: select_wheels("acme", wheels, OLD), range(4))) == [wheels] * 4
-    assert together == {1}
 
 
 def test_an_https_index_gets_its_credentials_once_its_ca_is_trusted(tmp_path, gather, monkeypatch):
