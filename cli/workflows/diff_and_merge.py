@@ -10,7 +10,6 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict
-from os.path import commonprefix
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -49,6 +48,7 @@ from node.language.versions.difference import (
 from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like, parse_tree
 from node.language.versions.three_way_merge import MergeConflict, merge_definitions
+from node.values.prefixes import common_prefix
 from thaiyyal.client import ApiError, Client, Workflow
 from thaiyyal.models import parse_compatibility
 
@@ -241,8 +241,8 @@ def change_lines(changes: list[DefinitionChange]) -> Iterator[str]:
 
 def _side_by_side(*values: Any) -> list[str]:
     texts = ["(removed)" if value is ABSENT else json_of(value) for value in values]
-    start = len(commonprefix(texts))  # noqa: RUF071 - no paths
-    end = len(commonprefix([text[start:][::-1] for text in texts]))  # noqa: RUF071
+    start = len(common_prefix(texts))
+    end = len(common_prefix([text[start:][::-1] for text in texts]))
     start, end = (same - _context_chars_max // 2 if same > _context_chars_max else 0 for same in (start, end))
     return ["…" * bool(start) + text[start : len(text) - end] + "…" * bool(end) for text in texts]
 

@@ -20,13 +20,13 @@ import io
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
-from os.path import commonprefix
 from typing import Any, Final
 
 from msgpack import Unpacker
 from msgpack.exceptions import UnpackException
 
 from node.values.classified_format import ROW_BYTES, KeyScope, mask
+from node.values.prefixes import common_prefix
 from node.values.references import ReferenceInvalid, array_of, elements, text_element, text_of_element
 from node.values.secret_forms import PART_CHARS_MIN, iter_encoded_forms
 
@@ -198,7 +198,7 @@ class Credentials:
             data = data.replace(form, CREDENTIAL_MASK.encode())
         for whole in map(str.encode, filter(_TOKEN.fullmatch, self._searched)):  # Messages truncate values.
             while (at := data.find(whole[:_CUT_CHARS_MIN])) >= 0:
-                end = at + len(commonprefix([whole, data[at : at + len(whole)]]))  # noqa: RUF071 - not paths
+                end = at + len(common_prefix([whole, data[at : at + len(whole)]]))
                 data = data[:at] + CREDENTIAL_MASK.encode() + data[end:]
         return text if data == given else data.decode("utf-8", "replace")
 

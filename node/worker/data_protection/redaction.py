@@ -12,12 +12,12 @@ import heapq
 import json
 import re
 from collections.abc import Iterator, Mapping
-from os.path import commonprefix
 from typing import Any, AnyStr, Final
 
 from node.language import codec
 from node.language.values import Bytes
 from node.values.credentials import is_named_credential
+from node.values.prefixes import common_prefix
 from node.values.references import elements, text_element, text_of_element
 from node.values.secret_forms import PART_CHARS_MIN, iter_encoded_forms
 
@@ -213,7 +213,7 @@ def _replace_truncated(text: str, form: str, placeholder: str, *, is_data: bool)
     parts: list[str] = []
     done, at = 0, text.find(start)
     while at >= 0:
-        end = at + len(commonprefix([form, text[at : at + len(form)]]))  # noqa: RUF071 - not paths
+        end = at + len(common_prefix([form, text[at : at + len(form)]]))
         is_long = end - at - public_chars >= DISTINCT_CHARS_MIN
         if text.startswith(_CUT_MARKS, end) or (is_long and not is_data and text[end : end + 1].isspace()):
             parts += (text[done:at], placeholder)

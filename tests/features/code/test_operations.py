@@ -23,12 +23,6 @@ def write(what: str):
     if what == "bad":
         raise StepFailed("refused", code="refused", retryable=False)
 
-@step_type("exit_once", effect="read")
-def exit_once(path: str):
-    if not os.path.exists(path):
-        pathlib.Path(path).touch()
-        os._exit(1)
-
 @workflow
 async def order(ctx):
     await ctx.call(write, "a")
@@ -52,7 +46,10 @@ async def fails(ctx, what: str, cleans: bool = False):
 @workflow
 async def unstable(ctx, path: str):
     await ctx.call(write, "x" * 100 + str(os.path.exists(path)))
-    await ctx.with_policy(retry={"max_attempts": 3, "initial_interval_s": 0.01}).call(exit_once, path)
+    await ctx.sleep(0.01)
+    if not os.path.exists(path):  # The function loses its process, and is replayed.
+        pathlib.Path(path).touch()
+        os._exit(1)
     return "old"
 
 @workflow

@@ -137,7 +137,10 @@ class Endpoint:
         except HTTPError as error:
             with error:  # Close the socket even if the caller never reads the body.
                 problem = io.BytesIO(error.read())
-            raise HTTPError(error.url, error.code, str(error.reason), error.headers, problem) from None
+            copy = HTTPError(error.url, error.code, str(error.reason), error.headers, None)
+            copy.close()  # Python warns about an open one.
+            copy.fp = copy.file = problem
+            raise copy from None
         return json.loads(content) if content else None
 
     def client(self, **retry: Any) -> SyncClient:

@@ -16,7 +16,6 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from os.path import commonprefix
 from typing import Final
 
 from msgspec import Struct
@@ -25,6 +24,7 @@ from msgspec.structs import astuple
 from node.coordinator.state.audit.audit_chain import START, AuditRow, digest, link
 from node.coordinator.state.store.sqlite import insert_rows
 from node.errors import Unavailable
+from node.values.prefixes import common_prefix
 
 SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS audit (number INTEGER PRIMARY KEY, at INTEGER NOT NULL, tenant TEXT NOT NULL,
@@ -289,7 +289,7 @@ def read_matching(
     for any_of in needles:  # Search once for the common prefix, and compare what follows it.
         size = min(map(len, any_of))
         where.append(f"substr({_TEXT}, instr({_TEXT}, ?), {size}) IN ({', '.join('?' * len(any_of))})")
-        values += [commonprefix(list(any_of)), *(needle[:size] for needle in any_of)]  # noqa: RUF071 - no paths
+        values += [common_prefix(any_of), *(needle[:size] for needle in any_of)]
     order = "number" if is_rising else "number DESC"
     with _read_transaction(connection):
         start = start_of(connection).number
