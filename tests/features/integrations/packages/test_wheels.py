@@ -211,7 +211,7 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
     with package_index(tmp_path) as url:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
         with pytest.raises(WheelsUnavailable, match="psycopg"):  # Only the bundled package needs psycopg.
-            gather("Thaiyyal_Postgres==3.0.0")
+            gather("Thaiyyal_Postgres==3.0.0", machines=[machine(15, "x86_64")])
         for source in ("Thaiyyal_Other==1.0.0", "acme"):
             with pytest.raises(WheelsUnavailable, check=transcribed()):
                 gather(source, is_off=False)
