@@ -131,7 +131,7 @@ class JwtVerifier:
         try:
             claims: Mapping[str, Any] = jwt.decode(
                 token,
-                key.public,
+                jwt.Key.load(key.public, algorithm),
                 algorithms=[algorithm],
                 audience=self._audiences,
                 issuer=self._issuer_names,

@@ -38,7 +38,7 @@ class Issuer:
             "exp": now + 600,
             "groups": list(groups),
         }
-        return jwt.encode(said | claims, KEY, algorithm="ES256", headers={"kid": "k1"})
+        return jwt.encode(said | claims, jwt.Key.load(KEY, "ES256"), headers={"kid": "k1"})
 
 
 @contextmanager

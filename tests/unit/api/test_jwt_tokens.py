@@ -87,7 +87,7 @@ def token(key: Any = KEY, id: str | None = "k1", algorithm: str = "RS256", **cla
         "groups": ["shop", "all"],
     }
     payload = {name: value for name, value in (usual | claims).items() if value is not None}
-    return jwt.encode(payload, key, algorithm=algorithm, headers={"kid": id} if id else None)
+    return jwt.encode(payload, jwt.Key.load(key, algorithm), headers={"kid": id} if id else None)
 
 
 async def test_a_token_of_the_issuer_gives_the_highest_role_of_each_tenant(issuer: Issuer) -> None:
@@ -278,4 +278,4 @@ async def test_a_key_that_a_token_embeds_or_references_is_not_used(issuer: Issue
     for id in ("k1", "k9"):
         headers = {"kid": id, "jwk": public_jwk(OTHER, id), "jku": elsewhere, "x5u": elsewhere}
         with pytest.raises(Unauthenticated):
-            await issuer.tokens(jwt.encode(claims, OTHER, algorithm="RS256", headers=headers))
+            await issuer.tokens(jwt.encode(claims, jwt.Key.load(OTHER, "RS256"), headers=headers))

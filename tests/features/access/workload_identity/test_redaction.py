@@ -10,7 +10,7 @@ from node.worker.data_protection.task_access import TaskAccess
 
 
 def token(number: int, key: str = "ours") -> str:
-    return jwt.encode({"jti": number}, "k" * 64, "HS512", {"kid": key})
+    return jwt.encode({"jti": number}, jwt.Key.load("k" * 64, "HS512"), headers={"kid": key})
 
 
 def test_own_tokens_are_redacted_whole_truncated_or_in_a_file_and_foreign_ones_are_not():
