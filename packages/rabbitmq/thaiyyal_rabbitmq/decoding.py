@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from pamqp import decode
 
-from thaiyyal_kit.messages import check_depth, text_or_bytes
+from thaiyyal_kit.messages import depth_max, text_or_bytes
 
 UNREADABLE: Final = "thaiyyal-unreadable"  # This header replaces headers that cannot be decoded.
 
@@ -21,6 +21,7 @@ def read_leniently() -> None:
     """Patch pamqp's decoders globally, which is safe because this package has its own process."""
     decode.METHODS.update(shortstr=_short_text, timestamp=_time, table=_table)
     decode.TABLE_MAPPING[b"T"] = _time
+    decode.MAX_NESTING_DEPTH = depth_max
 
 
 def plain(value: Any) -> Any:
@@ -29,8 +30,8 @@ def plain(value: Any) -> Any:
         return {name: plain(value[name]) for name in sorted(value)}
     if isinstance(value, list):
         return list(map(plain, value))
-    if isinstance(value, bytes | bytearray):
-        return text_or_bytes(bytes(value))
+    if isinstance(value, bytes):
+        return text_or_bytes(value)
     if isinstance(value, datetime):
         return value.isoformat()
     return str(value) if isinstance(value, float) and not math.isfinite(value) else value
@@ -49,8 +50,6 @@ def _time(raw: bytes) -> tuple[int, datetime | None]:
 
 def _table(raw: bytes) -> tuple[int, Any]:
     try:
-        size, table = decode.field_table(raw)
-        check_depth(table)
-    except ValueError, ArithmeticError, RecursionError:
+        return decode.field_table(raw)
+    except ValueError, ArithmeticError:
         return 4 + int.from_bytes(raw[:4]), {UNREADABLE: True}
-    return size, table

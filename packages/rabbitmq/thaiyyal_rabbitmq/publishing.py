@@ -69,11 +69,13 @@ async def publish(
         raise invalid("the message has no destination: set key to a queue name, or set exchange")
     if not 0 <= (priority or 0) <= 255:
         raise invalid(f"priority is {priority}: give a number from 0 to 255")
+    if (expires_s or 0) < 0:
+        raise invalid(f"expires_s is {expires_s}: give 0 or more seconds, or leave it out")
     name = ctx.idempotency_key
     name = name if len(name.encode()) <= 255 else hashlib.sha256(name.encode()).hexdigest()
     message = aio_pika.Message(
         body,
-        headers=_table(headers_of(ctx, headers)),
+        headers=_checked(headers_of(ctx, headers)),
         content_type=content_type,
         delivery_mode=aio_pika.DeliveryMode.PERSISTENT,
         message_id=name,
@@ -111,14 +113,13 @@ async def _send(exchange: aio_pika.abc.AbstractExchange, message: aio_pika.Messa
     return True
 
 
-def _table(headers: dict[str, Any]) -> dict[str, Any]:
-    table = {name: bytearray(each) if isinstance(each, bytes) else each for name, each in headers.items()}
-    if any(len(name.encode(errors="replace")) > 128 for name in table):
+def _checked(headers: dict[str, Any]) -> dict[str, Any]:
+    if any(len(name.encode(errors="replace")) > 128 for name in headers):
         raise invalid("the name of a header is too long: AMQP allows 128 bytes")
     try:
-        size = len(encode.field_table(table))
+        size = len(encode.field_table(headers))
     except (TypeError, ValueError, OverflowError) as error:
         raise invalid(f"headers cannot be sent ({error}): convert that header to a string") from None
     if size > headers_bytes_max:
         raise invalid(f"headers have more than {headers_bytes_max >> 10} KiB: put what is large into value")
-    return table
+    return headers

@@ -15,6 +15,7 @@ from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
 from thaiyyal.testing import Context, opened, reading, run_step
+from thaiyyal_kit.messages import depth_max
 from thaiyyal_mqtt import Mqtt
 from thaiyyal_mqtt import messages as mqtt_messages
 from thaiyyal_rabbitmq import RabbitMQ, messages, publish
@@ -50,7 +51,7 @@ def values(events):
 
 async def test_what_is_published_over_tls_is_read_with_its_properties(server, queue):
     fields = {"key": queue, "value": {"id": 2**63 - 1}, "correlation_id": "c", "reply_to": "r"}
-    headers = {"raw": b"\xff", "deep": {"n": [2**60]}}
+    headers = {"raw": b"\xff", "deep": {"n": [2**60, 0.1, b"\xfe"]}}
     async with opened(RabbitMQ(**server.secured())) as bus, read(bus, queue) as source:
         assert (await bus.test()).startswith("RabbitMQ ")
         sent = await run_step(
@@ -87,7 +88,8 @@ async def test_a_refused_message_does_not_harm_those_beside_it(server, bus, queu
         ({"exchange": "amq.topic", "mandatory": False}, False),
         ({"exchange": "amq.rabbitmq.trace"}, "permission_denied"),
         ({"key": "full"}, "refused"),
-        ({"expires_s": -1}, "refused"),
+        ({"expires_s": 10**10}, "refused"),
+        ({"expires_s": -1}, "invalid_data"),
         ({"key": "é" * 200}, "invalid_data"),
         ({"headers": {"n": 2**70}}, "invalid_data"),
         ({"headers": {"n": "x" * 200_000}}, "invalid_data"),
@@ -133,6 +135,19 @@ async def test_properties_that_the_library_cannot_read_block_nothing(server, bus
         events = await source.take(3)
     assert values(events) == [b"\xff", 1, ""]
     assert events[1].value["problem"] == transcribed()
+
+
+async def test_headers_are_read_up_to_the_nesting_limit(server, bus, queue):
+    deepest = 1
+    for _ in range(depth_max):
+        deepest = {"n": deepest}
+    await server.send(queue, [b"1"], headers=deepest)
+    await server.send(queue, [b"2"], headers={"n": deepest})
+    async with read(bus, queue) as source:
+        within, beyond = await source.take(2)
+    assert within.value["headers"] == deepest
+    assert (beyond.value["value"], beyond.value["headers"]) == (2, {})
+    assert beyond.value["problem"]
 
 
 @pytest.mark.parametrize("queue", ["quorum"], indirect=True)
@@ -182,7 +197,13 @@ async def test_a_keepalive_outlasts_the_expiry_and_takes_no_message(server, bus,
 
     async def has_expired():
         """Publishing does not count as use of a queue."""
-        return not (await run_step(publish, connection=bus, key=unused, value=1, mandatory=False))["routed"]
+        try:
+            sent = await run_step(publish, connection=bus, key=unused, value=1, mandatory=False)
+        except StepFailed as error:
+            if error.code != "refused":
+                raise
+            return False  # A queue refuses messages while it is being deleted.
+        return not sent["routed"]
 
     try:
         await until(has_expired, every_s=0.5)
