@@ -40,7 +40,8 @@ def _answer(evaluate: Callable[..., str], line: bytes, result_bytes_max: int) ->
 
 def main() -> None:
     script, sys.path[:], memory_bytes_max, result_bytes_max = json.loads(sys.argv[1])
-    os.environ.clear()
+    for name in list(os.environ):  # `clear()` would set C's `environ` to NULL, on which jq's `env` crashes.
+        del os.environ[name]
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     hard = resource.getrlimit(resource.RLIMIT_AS)[1]
     most = min(hard, memory_bytes_max)

@@ -63,7 +63,7 @@ class Sheet:
         self, *, min_row: int = 1, max_row: int | None = None, values_only: bool
     ) -> Iterator[list[Any]]:
         exact = misread_cells(self._file, self.title)
-        cells = self._book.get_sheet_by_name(self.title)
+        cells = self._book.get_sheet_by_name(self.title, load_merged_cells=False)
         if cells.end is None:
             return
         height, width = cells.end[0] + 1, cells.end[1] + 1
