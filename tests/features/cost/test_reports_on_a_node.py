@@ -265,7 +265,7 @@ def test_the_validator_of_focus_accepts_the_export_and_not_a_broken_one(served, 
     run_cli("cost", "export", "--month", month, "--output", str(good), node=served)
     broken.write_bytes(good.read_bytes().replace(b"Usage-Based", b"Often"))
     # The validator always exits with status 0, and looks for its currency list below the working directory.
-    [packages] = VALIDATOR.glob("lib/*/site-packages")
+    [packages] = VALIDATOR.glob("lib/python3.??/site-packages")
     both = "from focus_validator.main import *\nfor file in sys.argv[1:]: sys.argv[1:] = ['--data-file', file]; main()"
     command = [VALIDATOR / "bin/python", "-c", both, good, broken]
     said = subprocess.run(command, cwd=packages, capture_output=True, text=True, check=True).stdout

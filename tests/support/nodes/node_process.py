@@ -110,7 +110,10 @@ class NodeProcess:
         except HTTPError as error:
             with error:  # Close the socket even if the caller never reads the body.
                 body = BytesIO(error.read())
-            raise HTTPError(error.url, error.code, str(error.reason), error.headers, body) from None
+            copy = HTTPError(error.url, error.code, str(error.reason), error.headers, None)
+            copy.close()  # Python warns about an open one.
+            copy.fp = copy.file = body
+            raise copy from None
         return json.loads(content) if content else None
 
     def client(self, **retry: Any) -> SyncClient:
