@@ -92,7 +92,8 @@ class Transition(ApplyContext, ABC):
             if scope is not None:
                 attempt = scope.attempts.get(segment)
                 if attempt is not None and attempt.number == number:
-                    self.touch(x, by)
+                    # The recording lacks a saved heartbeat, which may outlast the attempt. An image includes it.
+                    self.touch(x, by if by is LATER or attempt.heartbeat_at is None else None)
                     return x, program, scope, attempt
         self.fx.dropped += 1
         return None

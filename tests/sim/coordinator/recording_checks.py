@@ -15,7 +15,7 @@ from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
-from tests.support.rigs.replay_checks import check_states, differing_fields
+from tests.support.rigs.replay_checks import check_states, differing_fields, is_same_state
 
 
 class Recordings:
@@ -62,7 +62,9 @@ class Recordings:
     def _note_state(self, x):
         encoded = encode_execution(x)
         known = self.states.setdefault(x.recording, {}).setdefault((x.moves, x.told), encoded)
-        assert known == encoded, f"{x.id} has changed without a move: {differing_fields(encoded, known)}"
+        assert is_same_state(known, encoded), (
+            f"{x.id} has changed without a move: {differing_fields(encoded, known)}"
+        )
 
     async def check(self, name, stores):
         """Check one voter's recordings. All executions must have ended, and its history must be complete."""

@@ -134,9 +134,8 @@ class WireCalls:
                     if broken.done():
                         broken.result()
                 finally:
-                    if not following.done():
-                        following.cancel()
-                        await asyncio.wait({following})
+                    following.cancel()
+                    await _wait_despite_cancellation(following)
                 chunk = following.result()
                 if chunk is None:
                     return
@@ -144,6 +143,16 @@ class WireCalls:
         finally:
             del wires.pending[broken]
             await chunks.aclose()  # type: ignore[attr-defined]
+
+
+async def _wait_despite_cancellation(task: asyncio.Future[Any]) -> None:
+    """Wait for a cancelled read of a stream, which cannot be closed before the read ends."""
+    try:
+        if not task.done():
+            await asyncio.wait({task})
+    except asyncio.CancelledError:
+        await _wait_despite_cancellation(task)
+        raise
 
 
 def _pass_on(done: asyncio.Future[bytes], answer: asyncio.Future[bytes]) -> None:

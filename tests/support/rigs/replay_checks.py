@@ -1,11 +1,13 @@
 """Compares the states that are reconstructed from recordings with the states that executions really had."""
 
 from collections import defaultdict
+from itertools import chain
 
 import msgspec
 
-from node.coordinator.state.executions.execution import decode_execution, encode_execution
+from node.coordinator.state.executions.execution import Stage, decode_execution, encode_execution
 from node.coordinator.state.executions.recordings import parts_of
+from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.tables import encode
 from node.errors import NotFound
 from node.features.debugging.recordings.jobs import job_result_type
@@ -61,7 +63,7 @@ class StateRecorder:
             states = self.states[recording]
             turns = check_states(timeline, states)
             for place in sorted(states, reverse=True)[:: max(len(states) // 8, 1)]:
-                assert encode_execution(timeline.after(turns[place])) == states[place], (
+                assert is_same_state(encode_execution(timeline.after(turns[place])), states[place]), (
                     f"{x.id}: back to {place}"
                 )
             count += len(states)
@@ -78,13 +80,29 @@ def check_states(timeline, states):
         x = timeline.after(turn)
         place, computed = (x.moves, x.told), encode_execution(x)
         turns[place] = turn
-        assert computed == states.get(place, computed), (
+        assert is_same_state(computed, states.get(place, computed)), (
             f"{x.id} at {place}: {differing_fields(computed, states[place])}"
         )
     assert turns.keys() >= states.keys(), (
         f"{timeline.record.id} never comes to {states.keys() - turns.keys()}"
     )
     return turns
+
+
+def is_same_state(one, other):
+    """Compare two encoded executions, apart from the saved heartbeats of attempts that are still running.
+
+    `SaveHeartbeat` is not recorded. The last heartbeat is compared once its attempt has ended.
+    """
+    if one == other:
+        return True
+    pair = decode_execution(one), decode_execution(other)
+    ours, theirs = ([each for scope in scopes_of(x) for each in scope.attempts.values()] for x in pair)
+    beating = [both for both in zip(ours, theirs, strict=False) if any(each.heartbeat_at for each in both)]
+    for attempt in chain.from_iterable(beating):
+        assert attempt.stage == Stage.ACTIVE
+        attempt.heartbeat = attempt.heartbeat_at = None
+    return bool(beating) and encode_execution(pair[0]) == encode_execution(pair[1])
 
 
 def differing_fields(computed, live):

@@ -202,13 +202,14 @@ async def running(
         **more,
     )
     workers = FakeWorkers(coordinator, behave or echo({plan.hash: plan for plan in plans.values()}))
-    log.open(coordinator)
-    coordinator.leader.roster.attach("w1", workers, capacity=capacity)
-    await coordinator.wait_leading()
-    if level > coordinator.state.level:
-        await raise_level(coordinator, level)
-    background = asyncio.create_task(coordinator.serve()) if serve else None
+    background = None
     try:
+        log.open(coordinator)
+        coordinator.leader.roster.attach("w1", workers, capacity=capacity)
+        await coordinator.wait_leading()
+        if level > coordinator.state.level:
+            await raise_level(coordinator, level)
+        background = asyncio.create_task(coordinator.serve()) if serve else None
         yield Rig(coordinator, log, workers)
     finally:
         if background is not None:

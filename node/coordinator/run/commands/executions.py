@@ -175,9 +175,13 @@ class SaveHeartbeat(_AttemptCommand, frozen=True, tag=690):
     at: float
 
     def apply(self, t: Transition) -> CommandResponse:
+        x = t.state.executions.get(self.id)
+        stopwatch = None if x is None else x.stopwatch
         found = t.find(self.id, self.segment, self.path, self.attempt, LATER)
-        if found is not None and found[3].stage == Stage.ACTIVE:
-            found[3].heartbeat, found[3].heartbeat_at = self.details, self.at
+        if found is not None:
+            found[0].stopwatch = stopwatch  # Only recorded events advance it, as in a replay.
+            if found[3].stage == Stage.ACTIVE:
+                found[3].heartbeat, found[3].heartbeat_at = self.details, self.at
         return None
 
 

@@ -12,6 +12,7 @@ from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.worker.messages import heartbeat_bytes_max
+from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Machine, Seg, make_plan, retrying
 
@@ -132,6 +133,21 @@ def test_the_recording_of_a_loss_has_the_saved_details_and_a_late_heartbeat_is_i
     assert recorded.command.heartbeat == b"\x05"
     m.do(c.SaveHeartbeat(*key, b"\x06", m.now))
     assert (attempt.number, attempt.heartbeat, attempt.heartbeat_at) == (2, b"\x05", None)
+
+
+def test_the_recording_has_the_saved_details_of_an_attempt_that_was_requeued_and_paused():
+    m, key, witness = Machine(PLANS["read"]), ("x", 0, (), 1), StateRecorder()
+    m.do(c.RaiseLevel(LEVEL_0_24))
+    x = m.start(PLANS["read"])
+    witness.note(m.state, m.fx)
+    for command in (
+        c.Pause("x", "ann", "", ""),
+        c.SaveHeartbeat(*key, b"\x05", m.now),
+        c.AttemptWithheld(*key),
+    ):
+        witness.note(m.state, m.do(command, after=1.0))
+    assert (x.attempts[0].number, x.attempts[0].heartbeat) == (2, b"\x05")
+    assert witness.check() == 3
 
 
 def test_large_details_are_saved_over_several_rounds_and_do_not_delay_small_ones():

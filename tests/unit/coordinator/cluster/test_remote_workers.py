@@ -577,9 +577,9 @@ async def test_a_pause_of_the_leader_costs_no_worker_its_write(tmp_path):
         await cluster.start("write")
         worker = cluster.workers["w1"]
         await cluster.until(lambda: worker.pool.frames)
-        sent_at = worker.agent._confirmed_at
-        await cluster.until(lambda: worker.agent._confirmed_at > sent_at)
-        resumes_at = worker.agent._confirmed_at + 1.42
+        sent_at = worker.agent.confirmed_at
+        await cluster.until(lambda: worker.agent.confirmed_at > sent_at)
+        resumes_at = worker.agent.confirmed_at + 1.42
         remote, links, held = cluster.remote, cluster.nodes["v1"].port._transport, []
         deliver = links.on_frames
         links.on_frames = lambda peer, frames: held.append((peer, frames))

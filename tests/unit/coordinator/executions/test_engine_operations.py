@@ -382,7 +382,8 @@ async def test_a_snapshot_includes_paused_queues(tmp_path):
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann"))
         await rig.engine.replica.flush()
         _, chunks = rig.engine.stores.begin_snapshot()
-        copied, _ = LiveStore(tmp_path / "copy.db", schema()).install(list(chunks))
+        with contextlib.closing(LiveStore(tmp_path / "copy.db", schema())) as copy:
+            copied, _ = copy.install(list(chunks))
         assert copied.paused_queues == rig.engine.replica.state.paused_queues
         assert [paused.by for paused in copied.paused_queues.values()] == ["ann"]
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 from node.coordinator.leader.reads.views import view_of
@@ -258,10 +260,12 @@ async def test_keyed_state_survives_a_restart_and_a_snapshot(tmp_path):
     start_with_wait(m, "cache_delete", "k1", id="d")
     stores.begin(m.state, 6, 1)
     await stores.finish(m.state)
-    state, _, _ = LiveStore(tmp_path / "live.db", schema()).load()
+    with closing(LiveStore(tmp_path / "live.db", schema())) as live:
+        state, _, _ = live.load()
     assert image(state) == image(m.state)
     _, chunks = stores.begin_snapshot()
-    copied, _ = LiveStore(tmp_path / "copy.db", schema()).install(list(chunks))
+    with closing(LiveStore(tmp_path / "copy.db", schema())) as copy:
+        copied, _ = copy.install(list(chunks))
     assert image(copied) == image(m.state)
     copied.keyed.expire(m.now + 3600)
     assert (copied.keyed.cache, copied.keyed.rates) == ({}, {})
