@@ -48,8 +48,12 @@ def import_command(
 ) -> None:
     """Create schedules from crontab lines that run workflows.
 
-    FILE is a crontab, or `-` for standard input: `crontab -l | thaiyyal-node schedules import -`. Each skipped line is
-    shown with the reason. The crontab is not changed, so delete the imported lines afterwards.
+    FILE is a crontab, or `-` for standard input. Each skipped line is shown with the reason. The crontab is not
+    changed, so delete the imported lines afterwards.
+
+    \b
+    Example:
+      crontab -l | thaiyyal-node schedules import -
     """
     zone = zone or machine_zone()
     if zone is None:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, Final
-from urllib.error import URLError
+from urllib.error import HTTPError, URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from benchmarks.harness.project import ApplyFailed, apply_project
@@ -109,8 +109,12 @@ class Node:
         """Send one API request on behalf of the harness."""
         headers = {"Authorization": f"Bearer {self.token()}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
-        with _open(Request(self.api + path, data, headers, method=method), timeout=timeout_s) as answer:
-            content = answer.read()
+        try:
+            with _open(Request(self.api + path, data, headers, method=method), timeout=timeout_s) as answer:
+                content = answer.read()
+        except HTTPError as error:
+            error.close()
+            raise
         return json.loads(content) if content else None
 
     def apply(self, steps: Sequence[Path]) -> None:

@@ -80,7 +80,11 @@ class Coordinator:
         self.cluster_clock = ClusterClock(self.clock)
         self._loop = asyncio.get_running_loop()
         self.stores = Stores(directory, self.settings, run_blocking=run_blocking, schema=schema)
-        self.replica = Replica(self.stores, self.cluster_clock, self.settings, schema)
+        try:
+            self.replica = Replica(self.stores, self.cluster_clock, self.settings, schema)
+        except BaseException:
+            self.stores.close_idle()
+            raise
         self.replica.on_applied = self._on_applied
         self.replica.on_restored = self._on_restored
         self.fetch_changes: Callable[[int, int], Awaitable[FeedPiece | None]] | None = None

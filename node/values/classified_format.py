@@ -114,7 +114,7 @@ def key_scope_of(value: bytes) -> KeyScope | None:
 def token_bytes(token: str) -> bytes:
     """Decode the token of an encrypted text. Return empty bytes if it is not valid base64."""
     try:
-        return base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
+        return base64.urlsafe_b64decode(token)
     except binascii.Error, ValueError:
         return b""
 

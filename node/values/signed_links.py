@@ -80,7 +80,7 @@ def verify_link_token(key: bytes, execution_id: str, name: str, token: str) -> L
     expected = _token(_derive_execution_key(key, execution_id), name, encoded_claims)
     if not hmac.compare_digest(expected.encode("utf-8", "replace"), token.encode("utf-8", "replace")):
         return None
-    return _decode_claims(base64.urlsafe_b64decode(encoded_claims + "==")) if encoded_claims else NO_CLAIMS
+    return _decode_claims(base64.urlsafe_b64decode(encoded_claims)) if encoded_claims else NO_CLAIMS
 
 
 def _derive_execution_key(key: bytes, execution_id: str) -> bytes:

@@ -12,11 +12,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import pytest
 import yaml
 
+from tests.support.http_requests import urlopen
 from tests.support.nodes.node_process import ROOT
 from tests.support.nodes.pods import Pod
 from tests.waiting import eventually

@@ -98,7 +98,10 @@ class ExistingConnection:
         """The async version of `call`."""
         with self._request(step_type, fields) as request:
             async with self._turns:
-                return unpack(await asyncio.wrap_future(self._caller.call_connection(request)))
+                response = asyncio.wrap_future(self._caller.call_connection(request))
+                if response.done():  # Suspend even for a mock, so that a test notices a missing `await`.
+                    await asyncio.sleep(0)
+                return unpack(await response)
 
     @contextmanager
     def _request(self, step_type: str, fields: dict[str, Any]) -> Iterator[bytes]:

@@ -91,10 +91,6 @@ class BodyReader[Body: Struct]:
             if repaired != body:
                 return self.decode(repaired)
             raise ApiError("not_json", _describe_decode_error(error, body)) from None
-        except UnicodeDecodeError as error:
-            raise ApiError(
-                "not_json", f"the body is not UTF-8: {error.reason} at byte {error.start}"
-            ) from None
         except RecursionError:
             raise ApiError("too_deep", "the body is nested too deeply") from None
 
@@ -252,6 +248,10 @@ def _one_problem(code: str, path: str, message: str, problem_code: str) -> ApiEr
 def _describe_decode_error(error: msgspec.DecodeError, body: bytes) -> str:
     if not body.strip():
         return "the body is empty; expected a JSON object"
+    try:
+        body.decode()
+    except UnicodeDecodeError as invalid:
+        return f"the body is not UTF-8: {invalid.reason} at byte {invalid.start}"
     text = str(error)
     if found := _POSITION.search(text):
         offset = min(int(found[1]), len(body))

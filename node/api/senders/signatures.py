@@ -19,7 +19,6 @@ import contextlib
 import hashlib
 import hmac
 import re
-from base64 import urlsafe_b64decode
 from binascii import a2b_base64, unhexlify
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
@@ -264,8 +263,13 @@ def _digests_in(value: str, hash_name: str, encoding: str = "", prefix: str = ""
     for text in texts:
         is_hex = encoding == "hex" if encoding else len(text) == 2 * size
         with contextlib.suppress(ValueError):
-            found.append(unhexlify(text) if is_hex else urlsafe_b64decode(f"{text}=="))
+            found.append(unhexlify(text) if is_hex else _from_base64(text))
     return [digest for digest in found if len(digest) == size]
+
+
+def _from_base64(text: str) -> bytes:
+    """Decode Base64 in the standard or the URL-safe alphabet, with or without padding."""
+    return a2b_base64(text.replace("-", "+").replace("_", "/"), padded=False)
 
 
 def _header_fields(value: str, prefix: str) -> list[str]:

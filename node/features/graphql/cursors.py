@@ -33,13 +33,18 @@ def cursor_of(cluster_id: str, index: int) -> str:
     )
 
 
+def cursor_bytes(cursor: str) -> bytes:
+    """Decode the unpadded, URL-safe Base64 of a cursor. Raises `ValueError` for any other character."""
+    return base64.b64decode(cursor, b"-_", padded=False, ignorechars=b"")
+
+
 def index_of(cluster_id: str, cursor: str) -> int | None:
     """Return a cursor's log index, or None if it is from another cluster or set of logs.
 
     Raises `ApiError` if the cursor is malformed.
     """
     try:
-        fingerprint, indexes = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
+        fingerprint, indexes = _decode(cursor_bytes(cursor[:_CHARS_MAX]))
     except ValueError, msgspec.MsgspecError:
         advice = "Pass the value of `changesCursor`, or the `cursor` of a message."
         raise ApiError(

@@ -24,6 +24,7 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.errors import Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge
 from node.features.graphql.changes import TICK_S, TRIES_MAX
+from node.features.graphql.cursors import cursor_bytes
 from node.features.graphql.resolver.messages import (
     GraphqlJob,
     GraphqlResult,
@@ -84,7 +85,7 @@ class ExecutionStreamPosition:
 
 def _numbers_of(cursor: str) -> dict[str, int]:
     try:
-        packed = base64.urlsafe_b64decode(cursor[:_CURSOR_CHARS_MAX] + "==")
+        packed = cursor_bytes(cursor[:_CURSOR_CHARS_MAX])
         return msgspec.msgpack.decode(packed, type=dict[str, int])
     except ValueError, msgspec.MsgspecError:
         advice = "Pass the `extensions.cursor` of a `logs` message."

@@ -177,7 +177,12 @@ def _body(part: Any) -> bytes:
         raw = b"".join(inner.as_bytes() for inner in part.get_payload())
         # An attached mail must not use base64, but some clients use it anyway, and others declare it without using it.
         is_coded = part.get("content-transfer-encoding", "").lower() == "base64" and b":" not in raw
-        return binascii.a2b_base64(raw + b"==") if is_coded else raw
+        return binascii.a2b_base64(raw.partition(b"=")[0], padded=False) if is_coded else raw
+    if str(part.get("content-transfer-encoding", "")).strip().lower() == "base64":
+        # Padding ends the data. Python would also decode what follows it, such as the footer of a mailing list.
+        text = part.get_payload()
+        if end := re.search(r"=(?=\s*+[^=\s])", text):
+            part.set_payload(text[: end.end()])
     return part.get_payload(decode=True) or b""
 
 

@@ -141,6 +141,13 @@ def test_an_attached_mail_in_base64_is_decoded():
     assert (mail["attachments"], mail["problems"]) == ([inner], [])
 
 
+@pytest.mark.parametrize("content", [b"a", b"ab"])
+@pytest.mark.parametrize("footer", [b"-- \nlist", b"Bye", b"x", b"To leave, see ?id=1"])
+def test_a_footer_after_base64_is_not_part_of_the_attachment(content, footer):
+    head = b"Content-Type: application/pdf\nContent-Transfer-Encoding: base64\n\n"
+    assert parse(head + b64encode(content) + b"\n\n" + footer)["attachments"] == [content]
+
+
 def test_a_parameter_cannot_add_an_attribute():
     html = filled('<a id="b" title=%(a)s href="%(a)s">%(a)s</a>', {"a": "x y"})
     assert html == '<a id="b" title=x&#32;y href="x y">x y</a>'

@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator
 from typing import Any
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import pytest
 
+from tests.support.http_requests import urlopen
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess
 from tests.support.servers.oidc_issuer import Issuer, running_issuer

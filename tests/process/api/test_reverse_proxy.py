@@ -8,10 +8,11 @@ import ssl
 from collections.abc import Iterator
 from typing import Any
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import pytest
 
+from tests.support.http_requests import urlopen
 from tests.support.nodes.cluster_process import Cluster
 from tests.support.nodes.node_process import ROOT, NodeProcess, node, run_cli
 from tests.support.servers.nginx import NGINX, Nginx, running_behind_nginx, running_nginx

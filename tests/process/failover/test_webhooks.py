@@ -7,10 +7,11 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 from pathlib import Path
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import pytest
 
+from tests.support.http_requests import urlopen
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import eventually

@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import pytest
 
 from node.identity.master_keys import new_key_text
+from tests.support.http_requests import urlopen
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess, run_cli
 from tests.transcripts import transcribed

@@ -39,8 +39,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 from uvloop.loop import TCPTransport
 
@@ -58,6 +57,7 @@ from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from node.telemetry.logs import JsonFormatter
 from node.worker import agent
+from tests.support.http_requests import urlopen
 
 # Importing this module makes urlopen send the node's local credential.
 from tests.support.nodes import login as login
@@ -129,18 +129,10 @@ class Endpoint:
         """Send one request and return the JSON of the response. Raises HTTPError for an error status."""
         data = None if body is None else json.dumps(body).encode()
         headers = {"Content-Type": "application/json", **self.headers}
-        try:
-            with urlopen(
-                Request(self.address + path, data, headers, method=method), timeout=timeout_s
-            ) as response:
-                content = response.read()
-        except HTTPError as error:
-            with error:  # Close the socket even if the caller never reads the body.
-                problem = io.BytesIO(error.read())
-            copy = HTTPError(error.url, error.code, str(error.reason), error.headers, None)
-            copy.close()  # Python warns about an open one.
-            copy.fp = copy.file = problem
-            raise copy from None
+        with urlopen(
+            Request(self.address + path, data, headers, method=method), timeout=timeout_s
+        ) as response:
+            content = response.read()
         return json.loads(content) if content else None
 
     def client(self, **retry: Any) -> SyncClient:

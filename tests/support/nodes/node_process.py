@@ -8,14 +8,13 @@ import signal
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from io import BytesIO
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 from benchmarks.harness.node_source import program_and_folder
 from tests.runner import cpu_time
+from tests.support.http_requests import urlopen
 from tests.support.nodes import fork_server
 
 # Importing this module makes urlopen send the node's local credential.
@@ -104,16 +103,8 @@ class NodeProcess:
         data = None if body is None else json.dumps(body).encode()
         request = Request(self.address + path, data=data, method=method)
         request.add_header("Content-Type", "application/json")
-        try:
-            with urlopen(request, timeout=timeout_s) as answer:
-                content = answer.read()
-        except HTTPError as error:
-            with error:  # Close the socket even if the caller never reads the body.
-                body = BytesIO(error.read())
-            copy = HTTPError(error.url, error.code, str(error.reason), error.headers, None)
-            copy.close()  # Python warns about an open one.
-            copy.fp = copy.file = body
-            raise copy from None
+        with urlopen(request, timeout=timeout_s) as answer:
+            content = answer.read()
         return json.loads(content) if content else None
 
     def client(self, **retry: Any) -> SyncClient:

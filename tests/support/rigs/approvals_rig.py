@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 from node.api.auth.authentication import AuthenticatedIdentity, Authenticator
 from node.api.dependencies import ApiDependencies
@@ -30,6 +30,7 @@ from node.errors import Unavailable
 from node.features.access.policies.background import CallAuthorizationService
 from node.features.api import Api
 from node.features.approvals.change_requests.background import ChangeRequestService
+from tests.support.http_requests import urlopen
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
 from thaiyyal.client import Client, RetrySettings

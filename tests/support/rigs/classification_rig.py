@@ -7,9 +7,10 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 from node.identity.master_keys import new_key_text
+from tests.support.http_requests import urlopen
 from tests.support.nodes.node_process import NodeProcess
 
 

@@ -434,6 +434,13 @@ def test_the_error_for_an_invalid_address_omits_possible_secrets(address: str) -
     assert "secret" not in str(refused.value)
 
 
+@pytest.mark.parametrize("workflow", ["order", "order@8", b"\xff"])
+async def test_a_start_with_a_name_in_place_of_a_definition_suggests_workflow_id(workflow) -> None:
+    async with Client(closed_address()) as client:
+        with pytest.raises(ValueError, match="workflow_id="):
+            await client.start(workflow)
+
+
 @contextlib.asynccontextmanager
 async def serve_proxy(
     answer: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],

@@ -6,6 +6,7 @@ import json
 import sqlite3
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from types import FrameType, SimpleNamespace
 from typing import Any
@@ -194,6 +195,20 @@ class PopulatedHistory:
         return _steps(self.reader._connection, lambda: self.reader.search(wanted, below=1 << 60, limit=3))
 
 
+@pytest.fixture
+def populated(tmp_path):
+    """Yield a function that creates a `PopulatedHistory` of a given size."""
+    with ExitStack() as opened:
+
+        def create(count: int) -> PopulatedHistory:
+            history = PopulatedHistory(tmp_path / f"{count}.db", count)
+            opened.callback(history.store.close)
+            opened.callback(history.reader.close)
+            return history
+
+        yield create
+
+
 def _steps(connection: sqlite3.Connection, work: Callable[[], object]) -> int:
     count = 0
 
@@ -208,8 +223,8 @@ def _steps(connection: sqlite3.Connection, work: Callable[[], object]) -> int:
     return count
 
 
-def test_the_cost_of_a_history_page_is_independent_of_the_history_size(tmp_path):
-    short, long = PopulatedHistory(tmp_path / "short.db", 500), PopulatedHistory(tmp_path / "long.db", 4000)
+def test_the_cost_of_a_history_page_is_independent_of_the_history_size(populated):
+    short, long = populated(500), populated(4000)
     for wanted in (
         HistoryFilter(),
         HistoryFilter(status="failed"),
@@ -221,10 +236,10 @@ def test_the_cost_of_a_history_page_is_independent_of_the_history_size(tmp_path)
         assert long.steps_of(wanted) <= short.steps_of(wanted) + 5, wanted
 
 
-def test_removing_the_oldest_costs_the_same_however_many_stay(tmp_path):
+def test_removing_the_oldest_costs_the_same_however_many_stay(populated):
     costs = []
     for count in (500, 4000):
-        history = PopulatedHistory(tmp_path / f"{count}.db", count)
+        history = populated(count)
         connection = history.store._connection
         costs.append(_steps(connection, lambda history=history, count=count: history.add(count + 1, 100)))
         assert connection.execute("SELECT count(*), min(number) FROM executions").fetchone() == (count, 101)
@@ -232,8 +247,8 @@ def test_removing_the_oldest_costs_the_same_however_many_stay(tmp_path):
     assert costs[1] < 2 * costs[0]
 
 
-def test_retention_limits_hold_however_much_each_flush_adds(tmp_path):
-    ended = PopulatedHistory(tmp_path / "history.db", 100)
+def test_retention_limits_hold_however_much_each_flush_adds(populated):
+    ended = populated(100)
     for flush in range(4):
         ended.add(101 + flush * 5000, 5000)
     for table in ("executions", "audit"):

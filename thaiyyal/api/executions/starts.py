@@ -53,7 +53,9 @@ def start_body(one: Start) -> dict[str, Any]:
         raise ValueError("pass either workflow (a definition) or workflow_id (a registered workflow)")
     body: dict[str, Any] = {"idempotency_key": one.idempotency_key}
     if one.workflow is not None:
-        body["workflow"] = parse_payload(one.workflow)
+        body["workflow"] = parse_payload(
+            one.workflow, hint=". To start a registered workflow, pass `workflow_id=`"
+        )
     else:
         body["workflow_id"] = one.workflow_id
     for name in ("version", "inputs", "priority", "tags", "business_key", "on_conflict", "start_at"):
@@ -63,9 +65,13 @@ def start_body(one: Start) -> dict[str, Any]:
     return body
 
 
-def parse_payload(workflow: Payload) -> Any:
-    """Return a workflow definition as an object, parsing it if it is JSON text."""
-    return json.loads(workflow) if isinstance(workflow, str | bytes) else workflow
+def parse_payload(workflow: Payload, *, hint: str = "") -> Any:
+    """Return a workflow definition as an object, parsing it if it is JSON text. Raises `ValueError`."""
+    try:
+        return json.loads(workflow) if isinstance(workflow, str | bytes) else workflow
+    except ValueError as error:
+        text = f"workflow is not valid JSON ({error}): pass a definition, as an object or as JSON text"
+        raise ValueError(text + hint) from None
 
 
 class StartBatch:

@@ -19,6 +19,7 @@ from node.errors import ThaiyyalError
 
 VERSION_MIN: Final = (3, 26)  # that of RHEL 8
 
+_INCREMENTAL: Final = 2  # the number that `PRAGMA auto_vacuum` returns
 _ROWS_AT_ONCE: Final = (128, 16, 1)  # few sizes: each statement is compiled once
 _BYTES_AT_ONCE: Final = 512 * 1024  # a compiled statement keeps a copy of its last values
 
@@ -68,7 +69,8 @@ def open_database(
     )  # sqlite's other files get this mode too
     connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=30.0)
     try:
-        connection.execute("PRAGMA auto_vacuum=INCREMENTAL")
+        if connection.execute("PRAGMA auto_vacuum").fetchone()[0] != _INCREMENTAL:  # Setting it writes.
+            connection.execute("PRAGMA auto_vacuum=INCREMENTAL")
         connection.execute("PRAGMA journal_mode=WAL")
         connection.execute("PRAGMA synchronous=FULL")  # the log relies on `durable_index`
         connection.execute("PRAGMA temp_store=MEMORY")
@@ -77,7 +79,8 @@ def open_database(
             raise StoreDamaged(
                 f"{path} has format {found}, this version reads {version}; use the version that wrote it"
             )
-        connection.executescript(f"BEGIN; {schema}; PRAGMA user_version={version}; COMMIT;")
+        upgrade = "" if found == version else f"PRAGMA user_version={version};"
+        connection.executescript(f"BEGIN; {schema}; {upgrade} COMMIT;")
     except sqlite3.DatabaseError as error:
         connection.close()
         if isinstance(error, sqlite3.OperationalError):

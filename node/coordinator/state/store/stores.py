@@ -163,6 +163,11 @@ class Stores:
         """Close the files and stop the threads. Unflushed changes remain in the log."""
         await self._write(lambda: None)
         await self._read(self._reader.close)
+        self.close_idle()
+
+    def close_idle(self) -> None:
+        """Close the files and stop the threads at once. No read or write may be in progress."""
+        self._reader.close()
         self._live.close()
         self._history.close()
         for thread in self._threads:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64encode
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -58,6 +58,6 @@ async def read_inbox(call: Call, *, all: bool, limit: int, cursor: str | None) -
 
 def _parse_cursor(text: str) -> _Cursor:
     try:
-        return msgspec.json.decode(urlsafe_b64decode(text + "=="), type=_Cursor)
+        return msgspec.json.decode(b64decode(text, b"-_", padded=False, ignorechars=b""), type=_Cursor)
     except ValueError, msgspec.DecodeError:
         raise invalid_query("cursor", "must be the `cursor` of the previous page") from None

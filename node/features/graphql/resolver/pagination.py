@@ -245,7 +245,8 @@ def _decode_cursor(text: str | None) -> PagePosition:
     if not text:
         return "", 0
     try:
-        found = re.fullmatch(r"(?s)([0-9]{1,3}):(.*)", base64.urlsafe_b64decode(text + "==").decode())
+        decoded = base64.b64decode(text, b"-_", padded=False, ignorechars=b"").decode()
+        found = re.fullmatch(r"(?s)([0-9]{1,3}):(.*)", decoded)
     except ValueError:
         found = None
     if found is None:

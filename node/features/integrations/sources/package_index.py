@@ -10,6 +10,7 @@ import re
 import ssl
 import tempfile
 import tomllib
+import urllib.error
 import urllib.request
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -179,7 +180,9 @@ class PackageIndex(UvCommand):
         if not path.exists():
             try:
                 path.write_bytes(self._download(wheel))
-            except OSError, ValueError, http.client.HTTPException:  # uv knows more ways to log in.
+            except (OSError, ValueError, http.client.HTTPException) as error:  # uv knows more ways to log in.
+                if isinstance(error, urllib.error.HTTPError):
+                    error.close()
                 hashes = {"sha256": wheel.sha256} if wheel.sha256 else {}
                 listed = {"name": wheel.file, "url": wheel.url, "hashes": hashes}
                 return self.fetch_with_uv(

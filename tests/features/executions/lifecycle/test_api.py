@@ -229,6 +229,7 @@ async def test_an_invalid_start_does_not_affect_concurrent_ones(served: Served) 
         (b'{"workflow": {}, "idempotency_key": ""}', "invalid_value", "idempotency_key", ["length >= 1"]),
         (b'{"workflow":' + b"[" * 200 + b"]" * 200 + b"}", "too_deep", None, ["json_depth_max=104"]),
         (b'{"workflow":' + b"[" * 50_000 + b"]" * 50_000 + b"}", "too_deep", None, ["json_depth_max"]),
+        (b'{"workflow_id": "caf\xe9s"}', "not_json", None, ["not UTF-8", "byte 20"]),
     ],
 )
 async def test_an_invalid_body_is_a_400_that_names_the_field(

@@ -94,9 +94,9 @@ def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:
         )
     try:
         return _parse(text)
-    except UnicodeDecodeError:
-        raise BundleInvalid(f"{name} is not UTF-8 text: save it as UTF-8") from None
     except msgspec.DecodeError as error:
+        if "Invalid UTF-8" in str(error):
+            raise BundleInvalid(f"{name} is not UTF-8 text: save it as UTF-8") from None
         reason, _, at = str(error).removeprefix("JSON is malformed: ").partition(" (byte ")
         line = f", line {text.count(10, 0, int(at[:-1])) + 1}" if at[:-1].isdigit() else ""
         raise BundleInvalid(f"{name}{line}: invalid JSON: {reason}") from None

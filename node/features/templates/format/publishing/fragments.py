@@ -181,7 +181,7 @@ def _text_of(content: bytes) -> str | None:
 
 def _decoded(text: str) -> bytes | None:
     try:
-        return base64.b64decode(text.rstrip("=") + "==", altchars=b"-_")
+        return base64.b64decode(text.replace("-", "+").replace("_", "/"), padded=False)
     except ValueError:
         return None
 
