@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -217,8 +218,10 @@ def test_a_flush_stores_the_state_as_it_was_when_the_flush_started(rng: Random) 
     world = CommandGenerator(rng)
     ended: list[FinishedExecution] = []
     accepted = 0
-    with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
-        store = LiveStore(Path(directory) / "live.db", schema())
+    with (
+        tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory,
+        closing(LiveStore(Path(directory) / "live.db", schema())) as store,
+    ):
         for index in range(1, 6):
             for _ in range(rng.randrange(20)):
                 ended += world.do()
@@ -230,4 +233,3 @@ def test_a_flush_stores_the_state_as_it_was_when_the_flush_started(rng: Random) 
                 ended += world.do()
             store.write(job)
             assert contents(store.load()[0]) == then
-        store.close()
