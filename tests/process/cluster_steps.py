@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import time
 from typing import Any
 from urllib.parse import urlsplit
 
+from tests.support.step_ancestry import node_pid
 from thaiyyal import StepContext, StepFailed, step_type
 
 
@@ -29,9 +29,9 @@ async def pays_first(_: Any = None, *, url: str, n: float, seconds: float = 0.0,
 
 @step_type("who", effect="read")
 async def who(_: Any = None, *, seconds: float = 0.0) -> int:
-    """The process that runs it is a child of this one: the node."""
+    """Return the PID of the node that runs it."""
     await asyncio.sleep(seconds)
-    return os.getppid()
+    return node_pid()
 
 
 @step_type("lasts", effect="read")
@@ -47,7 +47,7 @@ async def post_to_ledger(url: str, n: float, ctx: StepContext) -> Any:
     body = json.dumps({"n": n}).encode()
     head = (
         f"POST {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nContent-Type: application/json\r\n"
-        f"Idempotency-Key: {ctx.idempotency_key}\r\nX-Attempt: {ctx.attempt}\r\nX-Node-Pid: {os.getppid()}\r\n"
+        f"Idempotency-Key: {ctx.idempotency_key}\r\nX-Attempt: {ctx.attempt}\r\nX-Node-Pid: {node_pid()}\r\n"
         f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n"
     )
     reader, writer = await asyncio.open_connection(parts.hostname, parts.port)

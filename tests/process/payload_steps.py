@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
+from tests.support.step_ancestry import node_pid
 from thaiyyal import step_type
 
 
@@ -26,5 +26,5 @@ def measure(value: Any = None) -> Any:
     return {
         "length": float(len(value)),
         "ends": value[-8:] if isinstance(value, str) else None,
-        "node": os.getppid(),
+        "node": node_pid(),
     }

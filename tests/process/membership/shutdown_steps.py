@@ -7,12 +7,13 @@ import os
 import time
 from typing import Any
 
+from tests.support.step_ancestry import node_pid
 from thaiyyal import StepContext, step_type
 
 
 def _note(log: str) -> None:
     with open(log, "a") as file:
-        file.write(f"{os.getppid()}\n")
+        file.write(f"{node_pid()}\n")
 
 
 def _computes(_: Any = None, *, log: str, seconds: float = 60.0, until: str = "") -> int:
@@ -20,7 +21,7 @@ def _computes(_: Any = None, *, log: str, seconds: float = 60.0, until: str = ""
     end = time.monotonic() + seconds
     while time.monotonic() < end and not os.path.exists(until):
         time.sleep(0.01)
-    return os.getppid()
+    return node_pid()
 
 
 async def _awaits(_: Any = None, *, log: str, seconds: float = 60.0, until: str = "") -> int:
@@ -28,7 +29,7 @@ async def _awaits(_: Any = None, *, log: str, seconds: float = 60.0, until: str 
     end = time.monotonic() + seconds
     while time.monotonic() < end and not os.path.exists(until):
         await asyncio.sleep(0.01)
-    return os.getppid()
+    return node_pid()
 
 
 @step_type("pure_computes", effect="pure")
