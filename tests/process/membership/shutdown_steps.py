@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from contextlib import suppress
 from typing import Any
 
 from tests.support.step_ancestry import node_pid
@@ -45,6 +46,14 @@ def write_computes(_: Any = None, *, log: str, seconds: float = 60.0, until: str
 @step_type("read_awaits", effect="read")
 async def read_awaits(_: Any = None, *, log: str, seconds: float = 60.0, until: str = "") -> int:
     return await _awaits(log=log, seconds=seconds, until=until)
+
+
+@step_type("pure_ignores_cancellation", effect="pure")
+async def pure_ignores_cancellation(_: Any = None, *, log: str) -> None:
+    _note(log)
+    while True:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(60)
 
 
 @step_type("write_awaits", effect="write")

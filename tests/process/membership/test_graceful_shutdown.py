@@ -111,7 +111,10 @@ async def test_an_abandoned_step_ends_its_runner_only_after_a_concurrent_write_f
     async with running_pool(load=(STEPS,)) as under_test:
         go = tmp_path / "go"
         write = under_test.submit("write_awaits", data={"log": str(tmp_path / "w"), "until": str(go)})
-        pure = under_test.submit("pure_computes", effect="pure", data={"log": str(tmp_path / "p")})
+        # Only async steps share a runner.
+        pure = under_test.submit(
+            "pure_ignores_cancellation", effect="pure", data={"log": str(tmp_path / "p")}
+        )
         await until(lambda: (tmp_path / "w").exists() and (tmp_path / "p").exists())
         under_test.pool.give_up([pure])
         under_test.pool.cancel(*pure)  # As sent by a leader that does not know the task.
