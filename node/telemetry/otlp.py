@@ -11,7 +11,6 @@ import asyncio
 import math
 import os
 import random
-import ssl
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, Literal, NamedTuple
@@ -29,6 +28,7 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 
 from node.language.steps.retry_after import retry_after_s
 from thaiyyal._backoff import Backoff
+from thaiyyal._tls import client_context, system_context
 
 Kind = Literal["internal", "server", "client"]
 _KINDS: Final[dict[Kind, Any]] = {
@@ -86,7 +86,7 @@ class OtlpExporter:
         self._scope = InstrumentationScope(name="thaiyyal-node", version=identity.get("service.version", ""))
         self._headers = {"Content-Type": "application/x-protobuf", **_headers(_variable("HEADERS"))}
         certificate = _variable("CERTIFICATE")
-        self._tls = ssl.create_default_context(cafile=certificate) if certificate else True
+        self._tls = client_context(cafile=certificate) if certificate else system_context()
         self._session: aiohttp.ClientSession | None = None
 
     async def export(self, spans: Sequence[TraceSpan]) -> SpanExportResult:

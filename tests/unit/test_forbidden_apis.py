@@ -47,6 +47,11 @@ def test_no_unsafe_deserializer_is_used() -> None:
     assert files_containing(python(), *imports, "yaml.load(", "unsafe_load", "full_load") == set()
 
 
+def test_pythons_default_tls_context_is_not_used_because_it_rejects_many_private_cas() -> None:
+    only_reads_the_file = "node/worker/broker/secret_stores.py"
+    assert files_containing(python(), "create_default_context") == {"thaiyyal/_tls.py", only_reads_the_file}
+
+
 def test_a_shell_runs_only_the_command_that_the_operator_configured() -> None:
     shells = ("shell=True", "create_subprocess_shell", "os.system(", "os.popen(")
     assert files_containing(python(), *shells) == {"cli/queues/fleets.py"}

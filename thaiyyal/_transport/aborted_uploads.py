@@ -1,4 +1,4 @@
-"""Closes the connection of an upload that ends early."""
+"""Closes the connection of an upload that ends early, and a TLS connection that is not reused."""
 
 from __future__ import annotations
 
@@ -16,17 +16,23 @@ class UploadAbortingResponse(aiohttp.ClientResponse):
     """A response that discards the unsent part of its request when the connection is released.
 
     A node can refuse a request before it has read the body. aiohttp then stops tracking the connection, but the socket
-    stays open until its buffer is sent. If the event loop ends first, the socket is never closed.
+    stays open until its buffer is sent. If the event loop ends first, the socket is never closed. The same applies to
+    a TLS connection that waits for the server to confirm its shutdown.
     """
 
     async def start(self, connection: Connection) -> aiohttp.ClientResponse:
         transport = connection.transport
+        has_tls = transport is not None and transport.get_extra_info("sslcontext") is not None
 
-        def abort_upload() -> None:
-            if transport is not None and transport.get_write_buffer_size():
+        def on_release() -> None:
+            if transport is None:
+                return
+            if transport.get_write_buffer_size():
                 transport.abort()
+            elif has_tls:  # aiohttp decides after this callback whether to close the connection.
+                self._loop.call_soon(lambda: transport.abort() if transport.is_closing() else None)
 
-        connection.add_callback(abort_upload)
+        connection.add_callback(on_release)
         invitation = self._continue
         if invitation is None:
             return await super().start(connection)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Sequence
-from functools import cache
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit
 
+from thaiyyal._tls import client_context, system_context
 from thaiyyal._transport.credentials import find_local_access
 from thaiyyal._transport.failover import failover_addresses_max, is_safe_failover
 from thaiyyal._transport.login_store import StoredLogin, find_login
@@ -37,7 +37,7 @@ class Endpoint(NamedTuple):
     def ssl(self) -> ssl.SSLContext | bool:
         """The `ssl` argument for aiohttp. The system's certificates are loaded for the first HTTPS request."""
         return (
-            _system_context()
+            system_context()
             if self.trusted is True and urlsplit(self.url).scheme == "https"
             else self.trusted
         )
@@ -51,16 +51,9 @@ class ConsistencyUnknown(ValueError):
     """Raised for an unknown consistency level."""
 
 
-@cache
-def _system_context() -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    context.set_alpn_protocols(["http/1.1"])
-    return context
-
-
 def _ssl_context_for(ca: str | os.PathLike[str]) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=ca)
+        return client_context(cafile=ca)
     except ssl.SSLError:
         raise CaUnreadable(f"the CA file {ca} (THAIYYAL_CA) contains no certificate") from None
     except OSError as error:
@@ -178,5 +171,5 @@ class EndpointResolver:
             headers["Authorization"] = f"Bearer {token}"
         if local is None:
             return Endpoint(address, headers, self._ssl, login)
-        trusted = ssl.create_default_context(cadata=local.ca) if local.ca else self._ssl
+        trusted = client_context(cadata=local.ca) if local.ca else self._ssl
         return Endpoint(local.url, headers, trusted, login)

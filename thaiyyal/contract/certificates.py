@@ -9,6 +9,7 @@ import tempfile
 import threading
 from datetime import datetime
 
+from thaiyyal._tls import client_context
 from thaiyyal.step_types import StepFailed
 
 FOLDER_PREFIX = "thaiyyal-certificate-"
@@ -71,7 +72,7 @@ class StepCertificate:
 
         It verifies the server against `cafile` or `cadata`, or by default against the system's CAs.
         """
-        context = ssl.create_default_context(cafile=cafile, cadata=cadata)
+        context = client_context(cafile=cafile, cadata=cadata)
         context.load_cert_chain(*self.files)
         return context
 

@@ -29,6 +29,7 @@ from node.api.auth.authentication import AuthenticatedIdentity, NoRoleAssigned, 
 from node.api.auth.settings import AccessSettings, parse_grant
 from node.authorization.permissions import ROLES
 from node.errors import Unavailable
+from thaiyyal._tls import system_context
 
 log = logging.getLogger(__name__)
 
@@ -364,7 +365,7 @@ async def call_issuer(
     async with (
         aiohttp.ClientSession(timeout=timeout) as session,
         session.request(
-            method, checked_url(url), data=form, headers=headers, allow_redirects=False
+            method, checked_url(url), data=form, headers=headers, allow_redirects=False, ssl=system_context()
         ) as response,
     ):
         content = await response.content.read(DOCUMENT_BYTES_MAX + 1)

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import hvac
 import requests
+from urllib3.util import create_urllib3_context
 
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.step_evaluator import StepPrincipal
@@ -32,6 +33,7 @@ from node.features.secrets.store import (
     sanitize_message,
 )
 from node.worker.broker.secret_stores import VaultStore, fill_placeholders
+from thaiyyal._tls import VERIFY_FLAGS
 
 log = logging.getLogger("thaiyyal.secrets")
 
@@ -179,6 +181,12 @@ class _RejectPlainHttp(requests.adapters.HTTPAdapter):
         raise StoreOutage("redirects to a URL without TLS: check its `api_addr`", is_whole=True)
 
 
+class _HttpsAdapter(requests.adapters.HTTPAdapter):
+    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
+        context = create_urllib3_context(verify_flags=VERIFY_FLAGS)  # `Session.verify` adds the CAs.
+        super().init_poolmanager(*arguments, **options, ssl_context=context)
+
+
 class _VaultSession:
     """An HTTP session for one thread. It ignores the node's environment: VAULT_TOKEN, proxies and .netrc."""
 
@@ -187,6 +195,7 @@ class _VaultSession:
         self._session = requests.Session()
         self._session.trust_env = False
         self._session.verify = config.ca_file or True
+        self._session.mount("https://", _HttpsAdapter())
         if config.address.lower().startswith("https:"):  # a standby's redirect must not expose the tokens
             self._session.mount("http://", _RejectPlainHttp())
         self._adapter = hvac.adapters.RawAdapter(

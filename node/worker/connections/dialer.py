@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from node.authorization.hosts import format_endpoint
 from node.worker.connections.authorizer import EgressRoute, HostUnreachable
 from node.worker.http_steps.proxies import basic_auth_header
+from thaiyyal._tls import client_context
 
 connect_s: Final = 30.0
 """The total time limit for trying all addresses of a host, or for a proxy's response."""
@@ -68,7 +69,7 @@ async def _tunnel(proxy: str, endpoint: str, protocol: Callable[[], asyncio.Prot
         lambda: _ConnectHandshake("\r\n".join([*lines, "", ""]).encode(), protocol),
         parts.hostname or "",
         parts.port or (443 if has_tls else 80),
-        ssl=has_tls or None,
+        ssl=client_context() if has_tls else None,
     )
     try:
         if problem := await handshake.problem:

@@ -53,6 +53,7 @@ from node.worker.connections.resolver import (
 )
 from node.worker.http_steps.content_codings import ContentDecoder
 from node.worker.http_steps.proxies import NO_PROXIES, Proxies, basic_auth_header
+from thaiyyal._tls import system_context
 
 connections_max: Final = 100  # open connections per set of rules; further requests wait for one
 connections_per_host_max: Final = 100  # as in the original implementation
@@ -124,7 +125,7 @@ class AiohttpClient:
         self,
         *,
         lookup: AddressLookup = lookup_addresses,
-        ssl: Any = True,
+        ssl: Any = None,
         proxies: Proxies = NO_PROXIES,
         is_sandboxed: bool = False,
     ) -> None:
@@ -177,12 +178,14 @@ class AiohttpClient:
             is_pinned = addresses is not None and not is_proxied and parse_address(host) is None
             _admitted.set(_Admitted(addresses or []) if is_pinned else None)
             session = self._session(_PROXY_ADDRESS_RULES if is_proxied else settings)
+            has_tls = url.scheme == "https" or (proxy or "").lower().startswith("https:")
             async with session.request(
                 exchange.method,
                 url,
                 headers=exchange.sent_headers(),
                 data=exchange.body,
                 allow_redirects=False,
+                ssl=(self._ssl or system_context()) if has_tls else True,
                 middlewares=() if exchange.method in READ_METHODS else (_send_without_retry,),
                 **_proxy_arguments(proxy),
             ) as response:
@@ -214,7 +217,6 @@ class AiohttpClient:
             use_dns_cache=False,
             resolver=_CheckedResolver(rules, self._lookup),
             socket_factory=lambda info: _checked_socket(info, rules),
-            ssl=self._ssl,
         )
         return aiohttp.ClientSession(
             connector=connector,

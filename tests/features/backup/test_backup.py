@@ -75,22 +75,25 @@ async def node(directory: Path, **settings):
         settings=Settings(**({"flush_interval_s": 0.02} | settings)),
         rng=random.Random(1),
     )
-    raft = await Raft.open(data_dir=directory, state_machine=engine.replica, listener=engine.on_raft_event)
-    engine.attach_log(raft)
-    await engine.wait_leading()
-    workers = FakeWorkers(engine, behave)
-    engine.leader.roster.attach("w1", workers, capacity=1000)
-    serving = asyncio.create_task(engine.serve())
-    try:
-        rig = Rig(engine, raft, workers)
-        rig._ids = int.from_bytes(directory.name.encode()[:2], "big") << 16
-        yield rig
-    finally:
-        serving.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await serving
-        await raft.close()
-        await engine.close()
+    async with contextlib.AsyncExitStack() as opened:
+        opened.push_async_callback(engine.close)
+        raft = await Raft.open(
+            data_dir=directory, state_machine=engine.replica, listener=engine.on_raft_event
+        )
+        opened.push_async_callback(raft.close)
+        engine.attach_log(raft)
+        await engine.wait_leading()
+        workers = FakeWorkers(engine, behave)
+        engine.leader.roster.attach("w1", workers, capacity=1000)
+        serving = asyncio.create_task(engine.serve())
+        try:
+            rig = Rig(engine, raft, workers)
+            rig._ids = int.from_bytes(directory.name.encode()[:2], "big") << 16
+            yield rig
+        finally:
+            serving.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await serving
 
 
 async def back_up(engine: Coordinator, path: Path) -> Path:

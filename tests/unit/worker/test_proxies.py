@@ -61,7 +61,7 @@ async def lookup(host: str, port: int) -> list[str]:
 
 @asynccontextmanager
 async def client(
-    port: int, *, login: str = "ann:p%40ss@", ssl: object = True, direct: str = ""
+    port: int, *, login: str = "ann:p%40ss@", ssl: object = None, direct: str = ""
 ) -> AsyncIterator[AiohttpClient]:
     found = read_proxies(f"{login}proxy.example:{port}", {"no_proxy": direct})
     made = AiohttpClient(lookup=lookup, proxies=found, ssl=ssl)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -80,6 +81,8 @@ class StoreCopy:
         self.now = now
         self._chunks = chunks
         self._history = open_reader(history.path)
+        # A caller that is cancelled during `begin_copy` never receives the copy, so it cannot close it.
+        weakref.finalize(self, self._history.close).atexit = False
         self.audit_start = start_of(self._history).number
         """The last audit record that is in a segment or deleted. No further rows are released to segments until
         `close`.

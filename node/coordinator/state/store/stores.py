@@ -90,20 +90,24 @@ class Stores:
             self._write, self._read = self._threads[0], self._threads[1]
         else:
             self._write = self._read = run_blocking  # type: ignore[assignment]
-        self._live = LiveStore(directory / "live.db", schema, level=settings.feature_level)
-        self._history = HistoryStore(
-            directory / "history.db",
-            keep_s=settings.history_keep_s,
-            keep_count_max=settings.history_keep_max,
-            audit_keep_s=float("inf") if settings.audit_archive else settings.audit_keep_s,
-            audit_keep_max=settings.audit_rows_max,
-            recordings=RecordingLimits(
-                settings.recordings_execution_bytes_max,
-                settings.recordings_bytes_max,
-                settings.recordings_keep_s,
-            ),
-        )
-        self._reader = HistoryReader(directory / "history.db")
+        with contextlib.ExitStack() as opened:
+            self._live = LiveStore(directory / "live.db", schema, level=settings.feature_level)
+            opened.callback(self._live.close)
+            self._history = HistoryStore(
+                directory / "history.db",
+                keep_s=settings.history_keep_s,
+                keep_count_max=settings.history_keep_max,
+                audit_keep_s=float("inf") if settings.audit_archive else settings.audit_keep_s,
+                audit_keep_max=settings.audit_rows_max,
+                recordings=RecordingLimits(
+                    settings.recordings_execution_bytes_max,
+                    settings.recordings_bytes_max,
+                    settings.recordings_keep_s,
+                ),
+            )
+            opened.callback(self._history.close)
+            self._reader = HistoryReader(directory / "history.db")
+            opened.pop_all()
         self._ended: list[FinishedExecution] = []
         self._audited: list[AuditRow] = []  # not in history.db yet
         self._recorded: list[FeatureRecord] = []  # not in history.db yet

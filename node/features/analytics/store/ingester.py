@@ -96,16 +96,20 @@ class AnalyticsIngester:
         log_messages: list[IngesterLogMessage] = []
         store = PartStore(_open_catalog(context.cluster_id, log_messages), self._connect, context, work)
         store.log_messages = log_messages
-        delete_orphan_files(store)
-        _recover_parts(store)
-        if store.catalog.cluster_id() != context.cluster_id:
-            _switch_cluster(store)
         try:
-            suspend_unchecked_removals(store)
-        except duckdb_error():
-            if store.verify(store.catalog.parts()):
-                raise
-            suspend_unchecked_removals(store)  # The damaged part has been quarantined.
+            delete_orphan_files(store)
+            _recover_parts(store)
+            if store.catalog.cluster_id() != context.cluster_id:
+                _switch_cluster(store)
+            try:
+                suspend_unchecked_removals(store)
+            except duckdb_error():
+                if store.verify(store.catalog.parts()):
+                    raise
+                suspend_unchecked_removals(store)  # The damaged part has been quarantined.
+        except BaseException:
+            store.catalog.connection.close()
+            raise
         self._catalog = store.catalog
         return store
 
@@ -170,6 +174,8 @@ def _open_catalog(cluster_id: str, log_messages: list[IngesterLogMessage]) -> Wr
         known = catalog.cluster_id()
         catalog.parts()
     except sqlite3.OperationalError:
+        if catalog is not None:
+            catalog.connection.close()
         raise
     except (sqlite3.DatabaseError, StoreDamaged, ValueError) as error:
         if "has format" in str(error):

@@ -16,6 +16,7 @@ from node.features.audit.streams.progress import RejectedRecords
 from node.features.audit.streams.state import AuditStreamSpec
 from node.language.steps.base import Settings
 from node.worker.http_steps.proxies import Proxies
+from thaiyyal._tls import client_context
 
 in_flight_bytes_max: Final = 1_000_000
 """The limit on bytes that are sent but not yet accepted. Further records wait in the log."""
@@ -103,10 +104,9 @@ def tls_context(ca: str, certificate: str) -> ssl.SSLContext:
     argument.
     """
     try:
-        context = ssl.create_default_context(cadata=ca or None)
+        context = client_context(cadata=ca or None)
     except ssl.SSLError, TypeError, ValueError:
         raise ValueError("the CA is not a PEM certificate (-----BEGIN CERTIFICATE-----)") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Allows an intermediate CA.
     if certificate:
         with os.fdopen(open_memory("certificate"), "wb") as file:  # OpenSSL reads keys only from files.
             file.write(certificate.encode("utf-8", "replace"))

@@ -7,7 +7,6 @@ import http.client
 import netrc
 import os
 import re
-import ssl
 import tempfile
 import tomllib
 import urllib.error
@@ -30,6 +29,7 @@ from node.features.integrations.sources.errors import WheelsUnavailable
 from node.features.integrations.sources.index_settings import uv_configured_indexes
 from node.features.integrations.sources.repacking import RequirementRule, repack
 from node.features.integrations.sources.uv_command import UvCommand, toml_text
+from thaiyyal._tls import client_context
 
 _GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.
 _READ_TIMEOUT_S: Final = 60.0
@@ -203,7 +203,7 @@ class PackageIndex(UvCommand):
             request.add_unredirected_header(
                 "Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"
             )
-        context = ssl.create_default_context()
+        context = client_context()
         if self._pip_ca:
             context.load_verify_locations(self._pip_ca)
         proxies = urllib.request.ProxyHandler(self._pip_proxies | urllib.request.getproxies())

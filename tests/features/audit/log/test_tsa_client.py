@@ -169,7 +169,7 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
     subprocess.run([*make.split(), *names], cwd=tmp_path, check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "crt", tmp_path / "key")
-    # aiohttp reads the variable when it is imported.
+    # A process reads the variable only once.
     program = "import asyncio, sys; from node.features.audit.log.timestamps.tsa_client import fetch_timestamp as f; "
     program += "asyncio.run(f(sys.argv[1], bytes(32)))"
     with TimeAuthority(tmp_path / "tsa", tls=tls) as authority:

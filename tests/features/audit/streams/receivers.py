@@ -30,7 +30,7 @@ NO_RSYSLOG: Final = "no rsyslog with TLS: install rsyslog and rsyslog-gnutls"
 
 
 class Certificates:
-    """A CA with certificates for `server` (127.0.0.1) and `client`."""
+    """A CA with certificates for `server` (127.0.0.1) and `client`. Like many private CAs, it has no key usage."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -195,7 +195,8 @@ def http_receiver(
     server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
     found.port = server.server_port
     if papers is not None:
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=papers.ca)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_verify_locations(cadata=papers.ca)
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_cert_chain(papers.folder / "server.crt", papers.folder / "server.key")
         server.socket = context.wrap_socket(server.socket, server_side=True)

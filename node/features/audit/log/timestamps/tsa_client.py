@@ -14,6 +14,7 @@ from yarl import URL
 from node.errors import Unavailable
 from node.features.audit.log.timestamps.rfc3161 import TimestampInvalid, encode_request
 from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
+from thaiyyal._tls import system_context
 
 TIMEOUT_S: Final = 20.0
 """The timeout of a whole request. Public authorities take about a second."""
@@ -75,7 +76,9 @@ async def fetch_timestamp(url: str, digest: bytes, *, timeout_s: float = TIMEOUT
 async def _post(url: str, request: bytes, authority: str) -> bytes:
     async with (
         aiohttp.ClientSession(trust_env=True, auto_decompress=False) as session,
-        session.post(url, data=request, headers=_HEADERS, allow_redirects=False) as response,
+        session.post(
+            url, data=request, headers=_HEADERS, allow_redirects=False, ssl=system_context()
+        ) as response,
     ):
         if response.status != 200:
             hint = ": use the URL that it redirects to" if 300 <= response.status < 400 else ""
