@@ -9,3 +9,5 @@ from pathlib import Path
 
 if __name__ == "__mp_main__":
     sys.path += [str(Path(__file__).parents[2]), *site.getsitepackages()]
+    # A child of the fork server resets `sys.path`, and runs this module again only if `__file__` does not name it.
+    del __file__

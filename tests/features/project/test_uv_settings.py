@@ -317,15 +317,12 @@ def test_a_git_source_is_built(indexes, tmp_path, is_locked) -> None:
 @pytest.mark.parametrize("kind", ["index", "url"])
 @pytest.mark.slow
 def test_credentials_in_a_url_are_used_and_never_uploaded(indexes, tmp_path, kind, is_locked) -> None:
-    direct = inline().replace('"acme"', '"acme @ LOGIN/acme-1.0-py3-none-any.whl"')
-    save(
-        indexes,
-        {
-            "shop.py": direct
-            if kind == "url"
-            else inline(PINNED.replace("URL", "LOGIN").replace("corp", "own"))
-        },
-    )
+    python = 'requires-python = ">=3.11"\n'  # Without this, uv locks only for its own Python and later ones.
+    scripts = {
+        "url": inline(python).replace('"acme"', '"acme @ LOGIN/acme-1.0-py3-none-any.whl"'),
+        "index": inline(python + PINNED.replace("URL", "LOGIN").replace("corp", "own")),
+    }
+    save(indexes, {"shop.py": scripts[kind]})
     if is_locked:
         uv("lock", "--script", "shop.py")
     content = b"".join(uploaded(tmp_path / "scratch").values())

@@ -26,11 +26,19 @@ def square(number):
     return number * number
 
 
+def square_in_pool(number):
+    with ProcessPoolExecutor(1) as pool:
+        return pool.submit(square, number).result()
+
+
 @step_type("use_process", effect="write")
 def use_process(*, how: str):
     if how in ("fork", "spawn", "forkserver"):
         with ProcessPoolExecutor(1, multiprocessing.get_context(how)) as pool:
             return pool.submit(square, 3).result()
+    if how == "nested":
+        with ProcessPoolExecutor(1) as pool:
+            return pool.submit(square_in_pool, 3).result()
     if how == "change":
         found = [os.getcwd(), signal.alarm(1000)]
         with tempfile.TemporaryDirectory() as folder:
@@ -88,6 +96,10 @@ def call(client: SyncClient, how: str):
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 def test_a_step_can_use_a_process_pool(client, method):
     assert call(client, method) == 9
+
+
+def test_pools_with_the_default_start_method_can_be_nested_and_used_again(client):
+    assert [call(client, "nested") for _ in range(2)] == [9, 9]
 
 
 def test_the_working_directory_and_the_alarm_of_a_call_do_not_reach_the_next(client):

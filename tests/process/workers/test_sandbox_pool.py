@@ -120,7 +120,7 @@ async def test_runner_claims_about_plans_and_its_shared_page_are_not_trusted():
         plan = f"m.FromPlan({frame.task.plan_hash!r}, [m.SegmentKind(False, 'it', 'whoami', 1, 1)])"
         await pool.evaluate(f"{outbox}import node.worker.messages as m\noutbox.send({plan})")
         assert (await pool.value("whoami"))["is_walled"], "the plan has a Python step still"
-        page = "next(each for each in Path('/proc/self/fd').iterdir() if 'memfd' in os.readlink(each))"
+        page = "next(each for each in Path('/proc/self/fd').iterdir() if 'memfd' in str(each.resolve()))"
         assert await pool.evaluate(f"os.truncate({page}, 0)") == "EPERM"
         hides = f"import time\nopen({page}, 'r+b', 0).write(bytes(8))\ntime.sleep(60)"
         assert (await pool.run("evaluate", data={"code": hides}, deadline_s=0.2)).error.code == "timeout"

@@ -108,14 +108,17 @@ def files_for_node() -> list[Path]:
 
 def imported_by(*modules: str) -> list[Path]:
     """Return only the files that these modules import, for `run`. Unpacking files is most of the boot time."""
-    code = f"import sys, runpy, {', '.join(modules)}\nfor each in list(sys.modules.values()):\n"
-    code += "    for name in ('__file__', '__cached__'): print(getattr(each, name, None) or '')"
+    code = "import sys; sys.set_lazy_imports_filter(lambda *_: False)\n"  # Load lazy imports too.
+    code += f"import runpy, {', '.join(modules)}\nfor each in list(sys.modules.values()):\n"
+    code += "    print(getattr(each, '__file__', None) or '')\n"
+    code += "    print(getattr(getattr(each, '__spec__', None), 'cached', None) or '')"
     said = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     return [Path(line) for line in said.stdout.splitlines() if line]
 
 
 def _pack(archive: _Archive, command: str, files: list[Path]) -> None:
-    files = [Path(sys.executable), Path(sys.prefix, "pyvenv.cfg"), *files]
+    # The loader needs its cache to find libraries outside the default folders.
+    files = [Path(sys.executable), Path(sys.prefix, "pyvenv.cfg"), Path("/etc/ld.so.cache"), *files]
     files = [each for each in files if each.exists()]
     programs = [sys.executable, *(str(each) for each in files if each.suffix == ".so")]
     linked = subprocess.run(["ldd", *programs], capture_output=True, text=True, check=False).stdout
