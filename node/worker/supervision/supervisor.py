@@ -26,13 +26,16 @@ from node.worker.messages import FromFailed, FromReady, FromRunner, PackageSetup
 from node.worker.settings import WorkerSettings, language_settings_to_plain
 from node.worker.supervision.child_process import exit_text
 from node.worker.supervision.runner_process import RunnerProcess
-from node.worker.supervision.runner_slot import LostRunner, RunnerSlot
+from node.worker.supervision.runner_slot import KillReason, LostRunner, RunnerSlot
 from node.worker.supervision.template import RunnerTemplate
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger("thaiyyal.worker")
 
 _STARTS_MAX: Final = max(os.cpu_count() or 1, 4)  # More concurrent starts would only slow each other down.
+_RESTARTS_MAX: Final = (
+    4  # after starts that end without an error of the code, before `on_start_failed` is called
+)
 
 
 class WorkerStartFailed(ThaiyyalError):
@@ -221,6 +224,7 @@ class RunnerSupervisor:
             self._events.on_ready(runner)
 
     def _start_failed(self, reason: str) -> None:
+        is_certain = bool(self._failure)  # Otherwise the process may have been killed from outside.
         self.start_error, self._failure = reason, ""
         if self._retry is None:
             settings = self._settings
@@ -231,7 +235,8 @@ class RunnerSupervisor:
             self._started.set_exception(WorkerStartFailed(reason))
             return
         log.error("a runner failed to start", extra={"event": "worker.runner_start_failed", "reason": reason})
-        self.on_start_failed(reason)
+        if is_certain or self._failed_starts > _RESTARTS_MAX:
+            self.on_start_failed(reason)
 
     def _start_again(self) -> None:
         self._retry = None
@@ -270,6 +275,9 @@ class RunnerSupervisor:
                 template.pending and not is_expected
             ):  # Otherwise one that cannot fork is restarted without a pause.
                 self._start_failed(f"the runner exited during startup: {exit_text(status)}")
+            cause = KillReason("runner_died", f"the process that forked it exited: {exit_text(status)}")
+            for fork in self.runners:  # The kernel kills them, so their tasks are not at fault.
+                fork.kill_reason = fork.kill_reason or cause
             template.on_death()
         else:
             self.runners.remove(runner)

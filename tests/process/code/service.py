@@ -28,6 +28,8 @@ class Call:
     hold: asyncio.Event | None = None
     """Exists while a request is waiting for a kill. Setting it lets a request that survived the kill continue."""
     was_killed: bool = False
+    pid: int = 0
+    """The process that sent the latest request, or 0 for the `http` step."""
 
 
 @dataclass
@@ -53,6 +55,16 @@ class Service:
     def held_calls(self) -> list[Call]:
         return [call for account in self.accounts.values() for call in account.calls.values() if call.hold]
 
+    def pids_of_delayed_calls(self) -> set[int]:
+        """Return the processes that wait for a delayed response, and have no call that still needs a kill."""
+        delayed = {
+            call.pid
+            for account in self.accounts.values()
+            for call in account.calls.values()
+            if call.what in account.scenario.delayed_until
+        }
+        return delayed - {call.pid for call in self.held_calls()}
+
     async def handle(self, request: web.BaseRequest) -> web.Response:
         account, what = self.accounts[request.path.strip("/")], request.query["what"]
         scenario, is_write = account.scenario, request.method == "POST"
@@ -61,6 +73,7 @@ class Service:
         call = account.calls.setdefault(key, Call(what, is_write))
         assert call.what == what, f"The key of {call.what!r} was used again for {what!r}."
         call.arrivals += 1
+        call.pid = int(request.headers.get("X-Pid", 0))
         is_refused = call.refusals < scenario.refusals.get(what, 0)
         if not is_refused and call.response is None:
             number = sum(each.what == what for each in account.calls.values())

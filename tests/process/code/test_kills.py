@@ -20,7 +20,6 @@ from tests.process.code.service import Call, Service, running_service
 from tests.process.code.thaiyyal_engine import OPTIONS, Thaiyyal, programs_on
 from tests.support.nodes.cluster_load import check_engines, check_logs, restart
 from tests.support.nodes.cluster_process import Cluster, running_cluster
-from tests.support.nodes.node_process import NodeProcess
 from tests.waiting import until
 
 INSTANT_CALLS = [("restart", 2), ("restart", 2), ("signals", 3)]
@@ -50,14 +49,14 @@ async def resolve_doubt(engine: Thaiyyal, service: Service, program: str) -> Non
 
 
 async def run_with_kills(
-    cluster: Cluster, kill: Callable[[], object], recover: Callable[[list[Call]], Awaitable[object]]
+    cluster: Cluster, kill: Callable[[Service], object], recover: Callable[[list[Call]], Awaitable[object]]
 ) -> Report:
     """Run all programs, and check that each has its usual result, and that each write takes effect once."""
     async with (
         running_service(SCENARIOS, holds_calls=True) as service,
         programs_on(cluster.alive()) as engine,
     ):
-        killer = Killer(engine, service, kill, recover)
+        killer = Killer(engine, service, lambda: kill(service), recover)
         async with asyncio.TaskGroup() as group:
             killing = group.create_task(killer.run())
             operators = [group.create_task(resolve_doubt(engine, service, name)) for name in DOUBTFUL]
@@ -76,7 +75,9 @@ async def run_with_kills(
     return Report(writes, missed, resolved)
 
 
-async def check_single_node(cluster: Cluster, kill: Callable[[], object], *, restarts: bool = False) -> None:
+async def check_single_node(
+    cluster: Cluster, kill: Callable[[Service], object], *, restarts: bool = False
+) -> None:
     async def recover(held: list[Call]) -> None:
         holds = {id(call.hold) for call in held if call.is_write}
         await until(
@@ -100,32 +101,36 @@ def kill_all(pids: Sequence[int]) -> None:
             os.kill(pid, signal.SIGKILL)
 
 
-def children(node: NodeProcess, program: bytes) -> list[int]:
-    """Return the child processes of the node whose command line contains `program`."""
+def step_processes(parent: int) -> list[int]:
+    """Return the child processes that are runners or their templates."""
     found = []
-    for pid in Path(f"/proc/{node.pid}/task/{node.pid}/children").read_text().split():
-        with contextlib.suppress(OSError):
-            if program in Path(f"/proc/{pid}/cmdline").read_bytes():
-                found.append(int(pid))
+    with contextlib.suppress(OSError):
+        for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
+            with contextlib.suppress(OSError):
+                if b"worker.runner" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    found.append(int(pid))
     return found
 
 
 async def test_programs_have_the_same_outcomes_when_all_step_processes_are_killed_at_every_call(tmp_path):
     with running_cluster(tmp_path, voters=1, options=OPTIONS) as cluster:
-        await check_single_node(cluster, lambda: kill_all(children(cluster.nodes["v0"], b"worker.runner")))
+        await check_single_node(cluster, lambda _: kill_all(step_processes(cluster.nodes["v0"].pid)))
 
 
 async def test_programs_have_the_same_outcomes_when_the_runners_are_killed_at_every_call(tmp_path):
+    """The templates survive. A delayed call meets only one kill, because a task that ends three runners fails."""
     with running_cluster(tmp_path, voters=1, options=OPTIONS) as cluster:
-        node = cluster.nodes["v0"]
-        await check_single_node(
-            cluster, lambda: kill_all(node.request("GET", "/v1/status")["runners"]["runner_pids"])
-        )
+
+        def kill(service: Service) -> None:
+            templates, spared = step_processes(cluster.nodes["v0"].pid), service.pids_of_delayed_calls()
+            kill_all([pid for each in templates for pid in step_processes(each) if pid not in spared])
+
+        await check_single_node(cluster, kill)
 
 
 async def test_programs_have_the_same_outcomes_when_the_node_is_killed_at_every_call(tmp_path):
     with running_cluster(tmp_path, voters=1, options=OPTIONS) as cluster:
-        await check_single_node(cluster, cluster.nodes["v0"].kill, restarts=True)
+        await check_single_node(cluster, lambda _: cluster.nodes["v0"].kill(), restarts=True)
 
 
 async def test_programs_have_the_same_outcomes_when_a_clusters_leader_is_killed_at_every_write(tmp_path):
@@ -136,4 +141,4 @@ async def test_programs_have_the_same_outcomes_when_a_clusters_leader_is_killed_
             restart(cluster, *(name for name, node in cluster.nodes.items() if node not in cluster.alive()))
             cluster.wait_formed(voters=3, up=3)
 
-        await run_with_kills(cluster, lambda: cluster.leader().kill(), lambda _: asyncio.to_thread(rejoin))
+        await run_with_kills(cluster, lambda _: cluster.leader().kill(), lambda _: asyncio.to_thread(rejoin))

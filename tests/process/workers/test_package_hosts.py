@@ -356,6 +356,31 @@ async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
         await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
 
 
+@pytest.mark.parametrize("kills", [2, 100])
+async def test_a_task_waits_for_a_few_more_starts_if_its_package_is_killed_while_it_loads(
+    rig, tmp_path, kills
+):
+    await rig.described(PIN)
+    starts = tmp_path / "starts"
+    killer = f"""
+import os
+with open({str(starts)!r}, "a") as starts:
+    starts.write(".")
+if os.path.getsize(starts.name) <= {kills}:
+    os.kill(os.getpid(), 9)
+"""
+    rig.unpacked = unpacked(tmp_path / "killed", rig.source + killer)
+    if kills == 2:
+        assert await rig.value("t.about")
+    else:
+        error = (await rig.run("t.about")).error
+        assert (error.code, "SIGKILL" in error.message, starts.read_text()) == (
+            "host_not_started",
+            True,
+            "." * 5,
+        )
+
+
 async def test_a_password_with_a_quote_is_redacted_from_a_json_message(rig):
     rig.change(password='an"other-one')
     source = PackageTrigger(PIN, "t.quoting", "shop", "refund", ECHO)

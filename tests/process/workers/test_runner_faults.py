@@ -142,7 +142,8 @@ async def test_the_death_of_the_template_loses_only_started_tasks_and_the_pool_r
         os.kill(template, signal.SIGKILL)
         assert (await under_test.result(waiting)).error is None
         await under_test.outcome(running)
-        assert lost_of(under_test, running).started
+        lost = lost_of(under_test, running)
+        assert (lost.code, lost.started, lost.at_fault) == ("runner_died", True, False)
         assert not is_alive(pid_in(spinning))
         assert len(os.listdir("/proc/self/fd")) == descriptors
 

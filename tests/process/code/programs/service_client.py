@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
@@ -16,7 +17,7 @@ async def send(method: str, url: str, what: str, key: str) -> Any:
     reader, writer = await asyncio.open_connection(target.hostname, target.port)
     try:
         line = f"{method} {target.path}?{urlencode({'what': what})} HTTP/1.0"
-        writer.write(f"{line}\r\nIdempotency-Key: {key}\r\n\r\n".encode())
+        writer.write(f"{line}\r\nIdempotency-Key: {key}\r\nX-Pid: {os.getpid()}\r\n\r\n".encode())
         head, _, body = (await reader.read()).partition(b"\r\n\r\n")
     finally:
         writer.close()
