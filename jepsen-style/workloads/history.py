@@ -17,6 +17,7 @@ from lab.record import Unknown
 from workloads.base import Event, Run, ended_once
 
 WAIT_S = 60.0
+FIRST_EVENT_S = 5.0  # A busy cluster can take longer to open a stream than the stream is then read.
 
 
 class History:
@@ -56,12 +57,15 @@ class History:
         while not run.stopping.is_set() and not (heard and heard[-1][1] == "execution_completed"):
             parts += 1
             last = heard[-1][0] if heard else 0
+            heard_before, read_s = len(heard), rng.uniform(0.1, 0.6)
             with contextlib.suppress(ApiFailed, Unknown, TimeoutError):
                 async with (
-                    asyncio.timeout(rng.uniform(0.1, 0.6)),
+                    asyncio.timeout(FIRST_EVENT_S) as timeout,
                     contextlib.aclosing(run.api.stream(rng.choice(run.nodes), path, after=last)) as events,
                 ):
                     async for event in events:
+                        if len(heard) == heard_before:
+                            timeout.reschedule(asyncio.get_running_loop().time() + read_s)
                         heard.append(_stable_fields(event))
         run.record.write(self.name, "read", key=key, node=0, parts=parts, value=heard)
 
