@@ -16,12 +16,28 @@ PART_CHARS_MIN: Final = 6
 _FORM_CHARS_MIN: Final = 6
 """The minimum length of a base64 form. A shorter one would match ordinary text."""
 _LINE_CHARS_MIN: Final = 16
+_NEVER_ESCAPED: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
 def iter_encoded_forms(secret: str) -> Iterator[str]:
     """Yield the secret and its common encodings."""
     yield secret
     data = secret.encode("utf-8", "surrogatepass")
+    if not _NEVER_ESCAPED.fullmatch(secret):
+        yield from _escaped_forms(secret, data)
+    yield data.hex()
+    yield data.hex().upper()
+    for before in range(3):
+        # Preceding bytes shift the encoding, and the first and last characters depend on the adjacent bytes.
+        length = before + len(data)
+        digits = base64.b64encode(bytes(before) + data).decode().rstrip("=")
+        inner = digits[(0, 2, 3)[before] : length * 8 // 6]
+        if len(inner) >= _FORM_CHARS_MIN:
+            yield inner
+            yield inner.replace("+", "-").replace("/", "_")
+
+
+def _escaped_forms(secret: str, data: bytes) -> Iterator[str]:
     # as Python prints it inside an object
     for printed in (
         repr(secret)[1:-1],
@@ -46,13 +62,3 @@ def iter_encoded_forms(secret: str) -> Iterator[str]:
     for quoted in (quote(data), quote(data, safe=""), quote_plus(data), *in_urls):
         yield quoted
         yield re.sub(r"%[0-9A-F]{2}", lambda found: found[0].lower(), quoted)
-    yield data.hex()
-    yield data.hex().upper()
-    for before in range(3):
-        # Preceding bytes shift the encoding, and the first and last characters depend on the adjacent bytes.
-        length = before + len(data)
-        digits = base64.b64encode(bytes(before) + data).decode().rstrip("=")
-        inner = digits[(0, 2, 3)[before] : length * 8 // 6]
-        if len(inner) >= _FORM_CHARS_MIN:
-            yield inner
-            yield inner.replace("+", "-").replace("/", "_")

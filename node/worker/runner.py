@@ -54,7 +54,12 @@ from node.values.encryption import SALT_BYTES, TenantEncryptor
 from node.values.references import full_size
 from node.values.runner_payloads import RunnerPayloads
 from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
-from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess, may_read_credentials
+from node.worker.data_protection.task_access import (
+    NO_ACCESS,
+    TaskAccess,
+    batch_redactor,
+    may_read_credentials,
+)
 from node.worker.data_protection.task_transform import TaskTransform
 from node.worker.hosts.leak_detector import SecretParts, TaskLeaks
 from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
@@ -202,6 +207,7 @@ class RunnerRuntime:
             while True:
                 for body in bodies:
                     self._receive(_decode(body))
+                self._outbox.broker_client.wake_loops()
                 received = inbox.recv(READ_BYTES)
                 if not received:
                     exit_with_children(0)
@@ -384,6 +390,7 @@ class RunnerRuntime:
             if batch:
                 self._outbox.send(FromResults(batch))
                 self._words[SAVED_BYTES] = 0
+        batch_redactor.cache_clear()
 
     def _send_late(self, has_batch: threading.Event) -> NoReturn:
         """Flush delayed results. This is the sender thread, which wakes at most once per batch."""

@@ -138,9 +138,11 @@ class AccessSession:
         else:
             self._at_end.append(callback)
 
-    def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def run(self, work: Coroutine[Any, Any, None], *, is_eager: bool = False) -> asyncio.Task[None]:
         """Run `work` in a background task that is cancelled when the attempt ends."""
-        task = asyncio.get_running_loop().create_task(work, name="broker request")
+        task = asyncio.Task(
+            work, loop=asyncio.get_running_loop(), name="broker request", eager_start=is_eager
+        )
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
         return task

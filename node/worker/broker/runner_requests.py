@@ -51,7 +51,9 @@ def handle_runner_request(
         )
         refused = ToResponse(request.number, text, Overloaded.code, retryable=True)
     else:
-        task = session.run(_respond(access_broker, process, session, request))
+        task = session.run(
+            _respond(access_broker, process, session, request), is_eager=request.what == "secret"
+        )
         task.add_done_callback(lambda _: _respond_if_aborted(task, process, request))
         return
     process.send(encode_frame(refused))
@@ -69,7 +71,7 @@ async def _respond(
         response = ToResponse(request.number, error.message, error.code, is_retryable_broker_error(error))
     else:
         process.has_secrets |= request.what != "connect"
-    process.send(encode_frame(response))
+    process.respond(encode_frame(response))
 
 
 def _respond_if_aborted(task: asyncio.Task[None], process: RunnerProcess, request: FromBrokerRequest) -> None:

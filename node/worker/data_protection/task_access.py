@@ -45,6 +45,8 @@ _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _redactor_lock: Final = threading.Lock()
 # Cached, because building a redactor costs more than a query.
 _connection_redactor: Final = lru_cache(maxsize=64)(Redactor)
+batch_redactor: Final = lru_cache(maxsize=16)(Redactor)
+"""The runner clears this cache with each batch of results, so that it holds no secret of a finished attempt."""
 
 
 class TaskAccess:
@@ -88,7 +90,7 @@ class TaskAccess:
         self._hidden = (
             tuple([part for each in secrets.items() for part in iter_secret_parts(*each)]) if secrets else ()
         )
-        self._redactor = Redactor(self._hidden) if self._hidden else None
+        self._redactor = batch_redactor(self._hidden) if self._hidden else None
         self._tokens: TokenRedactor | None = None
         self.secrets = secrets or {}
         self._keys_needed: list[str] = []
@@ -100,7 +102,7 @@ class TaskAccess:
             known = set(self._hidden)
             if more := [part for part in iter_secret_parts(name, value) if part not in known]:
                 self._hidden += tuple(more)
-                self._redactor = Redactor(self._hidden, self._tokens)
+                self._redactor = batch_redactor(self._hidden, self._tokens)
 
     def hide_connection(self, parts: tuple[tuple[str, str], ...]) -> None:
         """Add the secrets of the task's connection to those to redact. Call before the task starts."""

@@ -69,19 +69,27 @@ class RunnerOutbox:
     def __init__(self, outbox: socket.socket) -> None:
         self._socket = outbox
         self._lock = threading.Lock()
+        self._held = b""  # frames that precede the next message
         self._merged: dict[int, FromHeartbeat] = {}  # by ticket
         self._merged_lock = threading.Lock()
-        self.broker_client: Final = BrokerClient(self.send)
+        self.broker_client: Final = BrokerClient(self.send, self._send_soon)
         self.call_connection: Callable[[str, bytes], Future[bytes]]  # set by the runner
 
-    def send(self, message: FromRunner) -> None:
-        """Send a message. Blocks while the node is not reading."""
-        frame = encode_frame(message)
+    def send(self, message: FromRunner | None = None) -> None:
+        """Send a message, after those that are held back. Blocks while the node is not reading."""
+        frame = b"" if message is None else encode_frame(message)
         try:
             with self._lock:
-                self._socket.sendall(frame)
+                frames, self._held = self._held + frame if self._held else frame, b""
+                if frames:
+                    self._socket.sendall(frames)
         except OSError:
             os._exit(1)
+
+    def _send_soon(self, message: FromRunner) -> None:
+        with self._lock:
+            self._held += encode_frame(message)
+        asyncio.get_running_loop().call_soon(self.send)
 
     def send_heartbeat(self, heartbeat: FromHeartbeat, *, is_early: bool) -> None:
         """Send a heartbeat. An early one waits for `HEARTBEAT_INTERVAL_S` at most, and a later one replaces it."""
@@ -221,7 +229,7 @@ class RunningAttempt:
     async def await_secret(self, step: str, name: str) -> Any:
         """Fetch a secret like `secret`, without blocking the event loop."""
         with self._waiting(step):
-            value = await self.await_answer(step, "secret", name)
+            value = await self._outbox.broker_client.await_secret(self.ticket, step, name)
         self.hide(name, value)
         return value
 

@@ -5,13 +5,17 @@ Any thread may send a request. The runner's reader thread delivers the responses
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any
 
 from node.worker.messages import BrokerRequestKind, FromBrokerRequest, FromRunner, ToResponse, ToStop
 from thaiyyal.step_types import StepFailed
+
+type _Response = Future[Any] | asyncio.Future[Any]
 
 
 class BrokerRequestFailed(StepFailed):
@@ -26,21 +30,19 @@ class SecretWaitInterrupted(Exception):
 
 
 class BrokerClient:
-    """Tracks a runner's pending requests to its node."""
+    """Tracks a runner's pending requests to its node. `send_soon` sends in the running loop's next iteration."""
 
-    def __init__(self, send: Callable[[FromRunner], None]) -> None:
-        self._send = send
+    def __init__(self, send: Callable[[FromRunner], None], send_soon: Callable[[FromRunner], None]) -> None:
+        self._send, self._send_soon = send, send_soon
         self._numbers = itertools.count(1)
-        self._pending: dict[int, Future[Any]] = {}
+        self._pending: dict[int, _Response] = {}
         self._secret_requests: dict[int, int] = {}  # request number -> ticket
+        self._arrived: dict[asyncio.AbstractEventLoop, list[tuple[_Response, Any]]] = {}
 
     def request_resource(
         self, ticket: int, step: str, what: BrokerRequestKind, resource: str, is_urgent: bool = False
     ) -> Future[Any]:
-        """Request a resource for a step. The node responds to every request.
-
-        The returned future yields the value or raises `StepFailed`.
-        """
+        """Request a resource for a step. The returned future yields the value or raises `StepFailed`."""
 
         def build_message(number: int) -> FromBrokerRequest:
             if what == "secret":
@@ -48,6 +50,14 @@ class BrokerClient:
             return FromBrokerRequest(ticket, number, step, what, resource, is_urgent)
 
         return self.request(build_message)
+
+    def await_secret(self, ticket: int, step: str, name: str) -> asyncio.Future[Any]:
+        """Request a secret from an event loop. The requests of one iteration share their system calls."""
+        number = next(self._numbers)
+        response = self._pending[number] = asyncio.get_running_loop().create_future()
+        self._secret_requests[number] = ticket
+        self._send_soon(FromBrokerRequest(ticket, number, step, "secret", name, False))
+        return response
 
     def request(self, build_message: Callable[[int], FromRunner]) -> Future[Any]:
         """Send any numbered request, and return a future for its response."""
@@ -66,17 +76,31 @@ class BrokerClient:
         for number, ticket in self._secret_requests.copy().items():
             if ticket == stop.ticket:
                 del self._secret_requests[number]
-                self._pending.pop(number).set_exception(SecretWaitInterrupted(stop))
+                self._resolve(self._pending.pop(number), SecretWaitInterrupted(stop))
 
     def on_response(self, message: ToResponse) -> None:
-        """Resolve the future of the request that the node responded to."""
-        response = self._pending.pop(message.number, None)
+        """Resolve the future of the request that the node responded to. Call `wake_loops` afterwards."""
         self._secret_requests.pop(message.number, None)
-        if response is None:
-            return
-        if message.code:
-            response.set_exception(
-                BrokerRequestFailed(message.value, code=message.code, retryable=message.retryable)
-            )
+        if (response := self._pending.pop(message.number, None)) is not None:
+            value, code = message.value, message.code
+            error = code and BrokerRequestFailed(value, code=code, retryable=message.retryable)
+            self._resolve(response, error or value)
+
+    def _resolve(self, response: _Response, outcome: Any) -> None:
+        if isinstance(response, Future):
+            _settle([(response, outcome)])
         else:
-            response.set_result(message.value)
+            self._arrived.setdefault(response.get_loop(), []).append((response, outcome))
+
+    def wake_loops(self) -> None:
+        """Pass the responses that have arrived to the event loops that await them."""
+        while self._arrived:
+            loop, outcomes = self._arrived.popitem()
+            with suppress(RuntimeError):  # A step has closed its own loop.
+                loop.call_soon_threadsafe(_settle, outcomes)
+
+
+def _settle(outcomes: list[tuple[_Response, Any]]) -> None:
+    for response, outcome in outcomes:
+        if not response.done():
+            (response.set_exception if isinstance(outcome, Exception) else response.set_result)(outcome)

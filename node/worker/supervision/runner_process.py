@@ -57,6 +57,7 @@ class RunnerProcess(ChildProcess):
         self.keys: dict[str, TenantKeys] = {}  # the keys sent to it, by tenant
         self.has_secrets = False  # It has at some point received secrets or classified values.
         self.connections: ConnectionTable | None = None  # set by the first task with a connection
+        self._responses: bytearray | None = None  # set while its messages are being handled
         super().__init__(child, is_sandboxed=settings.is_sandboxed)
 
     @classmethod
@@ -127,13 +128,22 @@ class RunnerProcess(ChildProcess):
         """Treat the plan as unknown to the runner, so that it is sent and compiled again next time."""
         self.plan_bytes -= self.plans.pop(plan_hash, 0)
 
+    def respond(self, frame: bytearray) -> None:
+        """Send a response. Immediate responses to requests that arrived together share one system call."""
+        (self.send if self._responses is None else self._responses.extend)(frame)
+
     def _on_data(self, received: bytes) -> None:
+        self._responses = responses = bytearray()
         try:
             for body in self._splitter.feed(received):
                 self._events.on_message(self, _decoder.decode(body))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, FrameTooLarge) as error:
             self._stop_reading()
             self._events.on_garbage(self, str(error))
+        finally:
+            self._responses = None
+            if responses:
+                self.send(responses)
 
     def _on_output_line(self, stream: str, text: str) -> None:
         self._events.on_output(self, stream, text)

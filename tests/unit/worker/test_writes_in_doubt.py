@@ -38,7 +38,7 @@ class RefusingNode:
     """An outbox whose node refuses every request for a secret."""
 
     def __init__(self) -> None:
-        self.broker_client = BrokerClient(self.send)
+        self.broker_client = BrokerClient(self.send, self.send)
         self.sent: asyncio.Queue[Any] = asyncio.Queue()
 
     def send(self, message: Any) -> None:
@@ -46,6 +46,7 @@ class RefusingNode:
             self.broker_client.on_response(
                 ToResponse(message.number, "the store is down", "store_unavailable")
             )
+            self.broker_client.wake_loops()
         else:
             self.sent.put_nowait(message)
 
