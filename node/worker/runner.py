@@ -167,6 +167,7 @@ class RunnerRuntime:
         self._batch_lock = threading.Lock()
         self._has_batch: threading.Event | None = None  # set when a task starts while results are unsent
         self._is_worn = False
+        self._peak_bytes = 0  # measured for the current batch
         self._directory = os.readlink("/proc/self/cwd")  # Unlike `getcwd`, this accepts a deleted one.
         self._io: IoTasks | None = None
         self._background = BackgroundLoop(self._new_event_loop)
@@ -306,7 +307,7 @@ class RunnerRuntime:
             claim=self._claim,
             run_segment=lambda attempt: self._segments.run(attempt.loaded, attempt.task, attempt.access),
             finished=self._finish,
-            flush=self._send_batch,
+            flush=self._send_io_batch,
             stuck=lambda ticket: self._outbox.send(FromStuck(ticket)),
             stop_grace_s=self._settings.stop_grace_s,
             around_turns=nullcontext if self._package is None else self._package.around_turns,
@@ -392,6 +393,19 @@ class RunnerRuntime:
                 self._words[SAVED_BYTES] = 0
         batch_redactor.cache_clear()
 
+    def _send_io_batch(self) -> None:
+        """Send the results of one loop iteration, whose tasks share the checks that need system calls."""
+        self._reaper.check()
+        if are_descriptors_used_up():
+            self._report_worn()
+        self._peak_bytes = 0
+        self._send_batch()
+
+    def _report_worn(self) -> None:
+        if not self._is_worn:
+            self._is_worn = True
+            self._outbox.send(FromWorn())
+
     def _send_late(self, has_batch: threading.Event) -> NoReturn:
         """Flush delayed results. This is the sender thread, which wakes at most once per batch."""
         while True:
@@ -453,7 +467,7 @@ class RunnerRuntime:
             end_connections(attempt)
         for stream in self._streams:
             stream.end_line()
-        if wall_us > CHILDREN_FROM_US:
+        if wall_us > CHILDREN_FROM_US and self._io is None:
             self._reaper.check()
         if not isinstance(outcome, SegmentResult):
             outcome = protect_failed_result(attempt, failed_result(attempt, outcome))
@@ -468,17 +482,21 @@ class RunnerRuntime:
         is_measured = wall_us > MEMORY_MEASURED_FROM_US and (
             self._io is None or cpu_us > MEMORY_MEASURED_FROM_US
         )
-        if not self._is_worn and (
+        if (
             (error and error.code == "out_of_memory")
-            or ((is_measured or attempt.kind.python_steps) and are_descriptors_used_up())
+            or (
+                (is_measured or (attempt.kind.python_steps and self._io is None))
+                and are_descriptors_used_up()
+            )
             or (is_measured and is_memory_used_up())
         ):
-            self._is_worn = True
-            self._outbox.send(FromWorn())
+            self._report_worn()
+        if is_measured or (wall_us > MEMORY_MEASURED_FROM_US and not self._peak_bytes):
+            self._peak_bytes = peak_memory_bytes()
         usage = Usage(
             wall_us,
             cpu_us,
-            peak_memory_bytes() if wall_us > MEMORY_MEASURED_FROM_US else 0,
+            self._peak_bytes if wall_us > MEMORY_MEASURED_FROM_US else 0,
             task_input_size(attempt.task),
             full_size(outcome.outputs.values()),
             attempt.calls,
