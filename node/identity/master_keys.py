@@ -48,7 +48,9 @@ class MasterKeys:
     """The master keys of a node. The first one is used for encryption."""
 
     def __init__(self, keys: list[bytes]) -> None:
-        self._keys = {hashlib.sha256(b"thaiyyal master key" + key).digest()[:ID_BYTES]: key for key in keys}
+        self._keys = {
+            hashlib.sha256(b"thaiyyal master key" + key).digest()[:ID_BYTES]: AESGCM(key) for key in keys
+        }
         self.current: Final = next(iter(self._keys))
 
     def __repr__(self) -> str:
@@ -60,7 +62,7 @@ class MasterKeys:
 
     def wrap(self, name: str, secret: bytes, nonce: bytes) -> bytes:
         """Encrypt a secret with the current key, bound to `name`. `nonce` must be 12 random bytes."""
-        ciphertext = AESGCM(self._keys[self.current]).encrypt(nonce, secret, name.encode())
+        ciphertext = self._keys[self.current].encrypt(nonce, secret, name.encode())
         return self.current + nonce + ciphertext
 
     def unwrap(self, name: str, wrapped: bytes) -> bytes:
@@ -73,7 +75,7 @@ class MasterKeys:
                 "add that key to the node's keys"
             )
         try:
-            return AESGCM(key).decrypt(nonce, wrapped[ID_BYTES + _NONCE_BYTES :], name.encode())
+            return key.decrypt(nonce, wrapped[ID_BYTES + _NONCE_BYTES :], name.encode())
         except InvalidTag, ValueError:
             raise MasterKeyInvalid("the stored data was damaged or changed") from None
 

@@ -35,34 +35,29 @@ class BrokerClient:
     def __init__(self, send: Callable[[FromRunner], None], send_soon: Callable[[FromRunner], None]) -> None:
         self._send, self._send_soon = send, send_soon
         self._numbers = itertools.count(1)
-        self._pending: dict[int, _Response] = {}
-        self._secret_requests: dict[int, int] = {}  # request number -> ticket
+        self._pending: dict[int, tuple[_Response, int]] = {}  # with the ticket of a request for a secret
         self._arrived: dict[asyncio.AbstractEventLoop, list[tuple[_Response, Any]]] = {}
 
     def request_resource(
         self, ticket: int, step: str, what: BrokerRequestKind, resource: str, is_urgent: bool = False
     ) -> Future[Any]:
         """Request a resource for a step. The returned future yields the value or raises `StepFailed`."""
-
-        def build_message(number: int) -> FromBrokerRequest:
-            if what == "secret":
-                self._secret_requests[number] = ticket
-            return FromBrokerRequest(ticket, number, step, what, resource, is_urgent)
-
-        return self.request(build_message)
+        return self.request(
+            lambda number: FromBrokerRequest(ticket, number, step, what, resource, is_urgent),
+            ticket if what == "secret" else 0,
+        )
 
     def await_secret(self, ticket: int, step: str, name: str) -> asyncio.Future[Any]:
         """Request a secret from an event loop. The requests of one iteration share their system calls."""
-        number = next(self._numbers)
-        response = self._pending[number] = asyncio.get_running_loop().create_future()
-        self._secret_requests[number] = ticket
+        number, response = next(self._numbers), asyncio.get_running_loop().create_future()
+        self._pending[number] = response, ticket
         self._send_soon(FromBrokerRequest(ticket, number, step, "secret", name, False))
         return response
 
-    def request(self, build_message: Callable[[int], FromRunner]) -> Future[Any]:
+    def request(self, build_message: Callable[[int], FromRunner], secret_ticket: int = 0) -> Future[Any]:
         """Send any numbered request, and return a future for its response."""
-        number = next(self._numbers)
-        response = self._pending[number] = Future[Any]()
+        number, response = next(self._numbers), Future[Any]()
+        self._pending[number] = response, secret_ticket
         # Prevent cancellation: the response arrives even if the caller stops waiting.
         response.set_running_or_notify_cancel()
         self._send(build_message(number))
@@ -73,23 +68,21 @@ class BrokerClient:
 
         A secret store can be down for a long time, and a step that waits for it cannot check for cancellation.
         """
-        for number, ticket in self._secret_requests.copy().items():
+        for number, (_, ticket) in self._pending.copy().items():
             if ticket == stop.ticket:
-                del self._secret_requests[number]
-                self._resolve(self._pending.pop(number), SecretWaitInterrupted(stop))
+                self._resolve(number, SecretWaitInterrupted(stop))
 
     def on_response(self, message: ToResponse) -> None:
         """Resolve the future of the request that the node responded to. Call `wake_loops` afterwards."""
-        self._secret_requests.pop(message.number, None)
-        if (response := self._pending.pop(message.number, None)) is not None:
-            value, code = message.value, message.code
-            error = code and BrokerRequestFailed(value, code=code, retryable=message.retryable)
-            self._resolve(response, error or value)
+        value, code = message.value, message.code
+        error = code and BrokerRequestFailed(value, code=code, retryable=message.retryable)
+        self._resolve(message.number, error or value)
 
-    def _resolve(self, response: _Response, outcome: Any) -> None:
+    def _resolve(self, number: int, outcome: Any) -> None:
+        response, _ = self._pending.pop(number, (None, 0))
         if isinstance(response, Future):
             _settle([(response, outcome)])
-        else:
+        elif response is not None:
             self._arrived.setdefault(response.get_loop(), []).append((response, outcome))
 
     def wake_loops(self) -> None:
