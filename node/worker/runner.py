@@ -34,7 +34,7 @@ import socket
 import sys
 import threading
 import time
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
@@ -168,7 +168,7 @@ class RunnerRuntime:
         self._has_batch: threading.Event | None = None  # set when a task starts while results are unsent
         self._is_worn = False
         self._peak_bytes = 0  # measured for the current batch
-        self._directory = os.readlink("/proc/self/cwd")  # Unlike `getcwd`, this accepts a deleted one.
+        self._directory = os.readlink(b"/proc/self/cwd")  # Unlike `getcwd`, this accepts a deleted one.
         self._io: IoTasks | None = None
         self._background = BackgroundLoop(self._new_event_loop)
         self._streams = capture_output(outbox, settings.log_line_bytes_max)
@@ -321,13 +321,7 @@ class RunnerRuntime:
         tenant = message.tenants.get(ticket, DEFAULT_TENANT)
         links = message.links.get(ticket)
         keys = message.classified.get(ticket)
-        if (
-            encrypted_for is None
-            and secrets is None
-            and links is None
-            and keys is None
-            and tenant == DEFAULT_TENANT
-        ):
+        if tenant == DEFAULT_TENANT and (encrypted_for, secrets, links, keys) == (None, None, None, None):
             return NO_ACCESS
         encryptor = None if encrypted_for is None else self._encryptors[encrypted_for]
         transform = (
@@ -432,8 +426,10 @@ class RunnerRuntime:
             outcome = error
         if attempt.kind.python_steps:  # A step's alarm and working directory must not reach the next call.
             signal.alarm(0)
-            with suppress(OSError):
+            try:  # noqa: SIM105 (`suppress` costs as much as the system call)
                 os.chdir(self._directory)
+            except OSError:
+                pass
         self._cpu_running = None
         wall_us = (time.monotonic_ns() - started_ns) // 1000
         cpu_us = (cpu_time_ns() - cpu_before) // 1000

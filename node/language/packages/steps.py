@@ -30,10 +30,13 @@ def step_type_of(
     first, properties = described.input_field, described.schema.get("properties", {})
     valid = {field: always_valid_types(schema) for field, schema in properties.items()}
     required = frozenset(described.schema.get("required", ()))
+    valid_alone = valid.get(first, ()) if first and first != "inputs" and required <= {first} else ()
 
     def check(step: Step, inputs: Sequence[Value]) -> None:
         data = step.data
         if step.is_exact:  # The function has verified the arguments, whose exact form may not fit the schema.
+            return
+        if inputs and not data and type(inputs[0]) in valid_alone:
             return
         if inputs and first:
             data = {**(data or {}), first: list(inputs) if first == "inputs" else inputs[0]}

@@ -42,6 +42,7 @@ from node.worker.hosts.leak_detector import TaskLeaks
 from thaiyyal.contract.serialization import pack
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
+_FLOAT: Final = 0xCB  # in msgpack
 _redactor_lock: Final = threading.Lock()
 # Cached, because building a redactor costs more than a query.
 _connection_redactor: Final = lru_cache(maxsize=64)(Redactor)
@@ -51,22 +52,6 @@ batch_redactor: Final = lru_cache(maxsize=16)(Redactor)
 
 class TaskAccess:
     """Decrypts the inputs of one task, and redacts and encrypts its outputs. Thread-safe."""
-
-    __slots__ = (
-        "_credentials",
-        "_encryptor",
-        "_hidden",
-        "_keys_needed",
-        "_level",
-        "_redactor",
-        "_tokens",
-        "history",
-        "leaks",
-        "links",
-        "secrets",
-        "tenant",
-        "transform",
-    )
 
     def __init__(
         self,
@@ -171,7 +156,7 @@ class TaskAccess:
     def find_credentials(self, task: Task) -> None:
         """Record the credentials in a decrypted task, to mark them in its values and mask them in its messages."""
         assert self is not NO_ACCESS, "a task that may read credentials has its own"
-        values = [value for value in _values_of(task) if value and may_have_credentials(value)]
+        values = [value for value in _values_of(task) if may_have_credentials(value)]
         if values or self.history:
             deferred = self.history.values() if self.history else ()
             self._credentials, self._level = Credentials(chain(values, deferred)), task.level
@@ -320,14 +305,16 @@ NO_ACCESS: Final = TaskAccess(None, None)
 
 def may_read_credentials(task: Task) -> bool:
     """Return whether an unencrypted task, or a payload that it refers to, may have a credential."""
-    for value in _values_of(task):
-        if value and len(value) > 8 and (may_have_credentials(value) or REFERENCE_MARKER in value):
+    for value in _values_of(task):  # noqa: SIM110 (A generator costs more, and every task gets here.)
+        if may_have_credentials(value) or REFERENCE_MARKER in value:
             return True
     return False
 
 
-def _values_of(task: Task) -> tuple[bytes | None, ...]:
-    return (*task.inputs.values(), task.context, task.state, task.item, task.resume)
+def _values_of(task: Task) -> list[bytes]:
+    """Return the task's values, except for floats and those that are too short for a credential."""
+    values = *task.inputs.values(), task.context, task.state, task.item, task.resume
+    return [value for value in values if value and len(value) > 8 and value[0] != _FLOAT]
 
 
 # ---- Redaction ---------------------------------------------------------------------------------------------

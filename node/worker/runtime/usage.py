@@ -11,6 +11,7 @@ from node.values.references import full_size
 
 _PEAK: Final = b"VmHWM:"
 _STATUS_BYTES_MAX: Final = 4096
+_FEW_DESCRIPTORS: Final = 16  # Up to this number, the limit is not worth a system call.
 
 
 def peak_memory_bytes() -> int:
@@ -40,7 +41,9 @@ def are_descriptors_used_up() -> bool:
         os.close(lowest_free := os.dup(2))
     except OSError:
         return True
-    return lowest_free > resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 0.75
+    return (
+        lowest_free > _FEW_DESCRIPTORS and lowest_free > resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 0.75
+    )
 
 
 def _read(path: str) -> bytes:

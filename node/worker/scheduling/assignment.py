@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from node import clocks
 from node.caller import DEFAULT_TENANT
@@ -14,7 +14,7 @@ from node.values.encryption import TenantKeys
 from node.values.signed_links import LinkSigner
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.hosts.connection_table import ConnectionTable
-from node.worker.messages import TaskKeys, TaskOutcome, ToKeys, ToTasks
+from node.worker.messages import TaskOutcome, ToKeys, ToTasks
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.handover import NODE_LEAVING_REASON
 from node.worker.scheduling.pending_secrets import PendingSecrets
@@ -78,14 +78,7 @@ class TaskAssigner:
         process = runner.process
         assert process is not None
         frames = bytearray()
-        tasks = []
-        encrypted: dict[int, str] = {}
-        secrets: dict[int, dict[str, Any]] = {}
-        tenants: dict[int, str] = {}
-        links: dict[int, LinkSigner] = {}
-        with_egress_policy: set[int] = set()
-        classified: dict[int, tuple[bytes, TaskKeys]] = {}
-        connections: dict[int, tuple[int, tuple[tuple[str, str], ...]]] = {}
+        message = ToTasks([], is_io=runner.is_io)
         is_encrypted: dict[str, bool] = {}  # by tenant, for this batch
         now = clocks.awake()
         known_hash = b""
@@ -122,24 +115,24 @@ class TaskAssigner:
                         is_encrypted[tenant] = self._send_keys(self._key_source.keys(tenant), process, frames)
                     if profile.kind.secrets:
                         if self._pending_secrets is None:
-                            secrets[self._next_ticket] = self._key_source.secrets(
+                            message.secrets[self._next_ticket] = self._key_source.secrets(
                                 tenant, profile.kind.secrets
                             )
                         elif (found := self._pending_secrets.secrets(dispatch)) is None:
                             continue
                         else:
-                            secrets[self._next_ticket] = found
+                            message.secrets[self._next_ticket] = found
                         process.has_secrets = True
                 if dispatch.frame.keys is not None:
-                    classified[self._next_ticket] = self._class_key(tenant), dispatch.frame.keys
+                    message.classified[self._next_ticket] = self._class_key(tenant), dispatch.frame.keys
                     process.has_secrets = True
             except ThaiyyalError as error:
                 self._finish(dispatch, dispatch.failed(dispatch.error("key_missing", error.message)))
                 continue
             if is_encrypted.get(tenant):
-                encrypted[self._next_ticket] = tenant
+                message.encrypted[self._next_ticket] = tenant
             if link is not None:
-                links[self._next_ticket] = link
+                message.links[self._next_ticket] = link
             dispatch.ticket = ticket = self._next_ticket
             self._next_ticket += 1
             dispatch.runner = runner
@@ -151,34 +144,22 @@ class TaskAssigner:
                 runner.cpu_cost_us += dispatch.cost_us
                 runner.cpu += 1
             if tenant != DEFAULT_TENANT:
-                tenants[ticket] = tenant
+                message.tenants[ticket] = tenant
             if (
                 profile.kind.http_step
                 and self._access_broker is not None
                 and self._access_broker.has_egress_policy(tenant)
             ):
-                with_egress_policy.add(ticket)
+                message.with_egress_policy.add(ticket)
             if dispatch.connection is not None and dispatch.access_session is not None:
                 table = self._connections_of(runner)
                 dispatch.handle = handle = table.handle_for(dispatch.connection, dispatch.access_session)
                 table.send(handle)
-                connections[ticket] = handle.number, handle.hidden
+                message.connections[ticket] = handle.number, handle.hidden
                 process.has_secrets |= bool(handle.hidden)
-            tasks.append((ticket, dispatch.wall_s, start_by, task))
-        if tasks:
-            frames += encode_frame(
-                ToTasks(
-                    tasks,
-                    encrypted,
-                    secrets,
-                    tenants,
-                    links,
-                    with_egress_policy,
-                    classified,
-                    connections,
-                    runner.is_io,
-                )
-            )
+            message.tasks.append((ticket, dispatch.wall_s, start_by, task))
+        if message.tasks:
+            frames += encode_frame(message)
         if has_new_plans:
             frames += self._plans.frames_to_forget(process)
         process.send(frames)

@@ -92,10 +92,11 @@ class PackageGroups:
     def backlog_for(self, package: PackageSetup, tenant: str) -> TaskBacklog:
         """Return the backlog of a package's group, which is created if there is a place for it."""
         key = package, tenant
-        if key not in self.serving and key not in self.unplaced:
+        if (group := self.serving.get(key)) is None and key not in self.unplaced:
             self.unplaced[key] = TaskBacklog()
             self._place()
-        if (group := self.serving.get(key)) is None:
+            group = self.serving.get(key)
+        if group is None:
             return self.unplaced[key]
         group.used_at = clocks.awake()
         return group.backlog
