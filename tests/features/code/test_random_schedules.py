@@ -72,7 +72,7 @@ INTERPRETER = """
 """
 SEEDS = 1500 if os.environ.get("THAIYYAL_SOAK") else 40
 CLEANUP_SEEDS = (835, 1021, 1187, 1266)
-"""In these, a cancelled task books in its `finally` block after the function has returned."""
+"""The seeds in which a cancelled task books in its `finally` block after the function has returned."""
 
 
 def random_tree(rng, names, depth, bookings=0):
