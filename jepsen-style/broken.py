@@ -259,16 +259,14 @@ def one_copy() -> None:
     """Store a large value only on the voter that received it. The others fetch it on demand."""
     from node.cluster.payloads.service import PayloadService
 
-    original = PayloadService._push_to
-
-    async def push_to(self: Any, voter: str, *what: Any) -> None:
-        if voter == self._node_id:
-            await original(self, voter, *what)
+    async def push(self: Any, name: bytes, manifest: Any, source: Any, voters: list[str]) -> set[str]:
+        await self._push_to(self._node_id, name, manifest, source)
+        return set(voters)
 
     async def never(self: Any) -> None:
         await asyncio.Event().wait()
 
-    _patch(PayloadService, "_push_to", push_to)
+    _patch(PayloadService, "_push", push)
     _patch(PayloadService, "run", never)
     _patch(PayloadService, "is_complete", lambda self: True)
 

@@ -6,7 +6,6 @@ import contextlib
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -115,19 +114,21 @@ def test_a_slow_read_is_hedged_and_usage_adds_up_across_a_failover(cluster: Clus
 def test_a_start_of_the_highest_priority_passes_a_backlog_of_the_lowest(cluster: Cluster) -> None:
     """Each task blocks a slot. Without a prefetch limit, the workers would have prefetched the whole backlog."""
     work = {"language": 2, "nodes": [{"id": "s", "type": "lasts", "data": {"seconds": 0.2}}], "edges": []}
-    low = started(cluster, [Start(workflow=work, priority=0) for _ in range(150)])
+    low = started(cluster, [Start(workflow=work, priority=0, tags={"priority": "low"}) for _ in range(150)])
     # The leader needs some results to know how long these tasks take. A node that has just restarted can delay
     # its own tasks until the others have finished the backlog, so any ten results will do.
     with cluster.client(**PATIENT) as client:
         eventually(
-            lambda: sum(client.get(view.id).is_terminal for view in low[:40]) >= 10, what="the first results"
+            lambda: len(client.list(status="completed", tag=("priority", "low"), limit=10).executions) == 10,
+            what="the first results",
         )
-    with cluster.client(**PATIENT) as client:
-        began = time.monotonic()
-        assert client.run(work, priority=9, timeout_s=60).status == "completed"
-        took = time.monotonic() - began
-        left = sum(not client.get(view.id).is_terminal for view in low)
-        assert left >= 50, f"it took {took:.1f} s, and {left} of lower priority are left"
+        high = client.run(work, priority=9, timeout_s=60)
+        assert high.status == "completed"
+        assert high.finished_at is not None
+        # The backlog shrinks while it is read, so compare the recorded times.
+        ends = [client.get(view.id).finished_at for view in low]
+        left = sum(end is None or end > high.finished_at for end in ends)
+        assert left >= 50, f"it took {high.duration_s} s, and {left} of lower priority were left"
         for view in low:
             with contextlib.suppress(ApiError):  # It has just finished.
                 client.cancel(view.id)

@@ -124,8 +124,9 @@ def test_a_tenant_sees_packages_but_not_their_wheels_nor_who_else_needs_them(vot
 def test_one_workflow_runs_two_packages_that_need_different_versions_of_a_node_dependency(
     cluster, voter, tmp_path
 ):
-    versions = {"left": "0.19.0", "right": "0.20.0"}
-    assert msgspec.__version__ not in versions.values()
+    """Runners import msgspec themselves. Only one release before the node's has wheels for this Python."""
+    versions = {"left": "0.22.0", "right": msgspec.__version__}
+    assert versions["left"] != versions["right"]
     for name, version in versions.items():
         pip = [
             sys.executable,
@@ -144,10 +145,11 @@ def test_one_workflow_runs_two_packages_that_need_different_versions_of_a_node_d
     with package_index(tmp_path) as url:
         told = [packages(voter, "add", name, "--index-url", url) for name in versions]
     assert all(re.search(r"\b3\b.*\b3\b", each) and PASSWORD not in each for each in told)
-    assert results(voter, workflow("left.version", "right.version", on="w0")) == ['"0.19.0"', '"0.20.0"']
+    imported = results(voter, workflow("left.version", "right.version", on="w0"))
+    assert imported == [json.dumps(version) for version in versions.values()]
     components = cluster.nodes["w0"].request("GET", "/v1/sbom")["components"]
-    assert {each["version"] for each in components if each["name"] == "msgspec"} > set(versions.values())
-    assert sha256_of(next(tmp_path.glob("msgspec-0.19*"))) in packages(voter, "show", "left", "--lock")
+    assert {each["version"] for each in components if each["name"] == "msgspec"} == set(versions.values())
+    assert sha256_of(next(tmp_path.glob("msgspec-0.22*"))) in packages(voter, "show", "left", "--lock")
     assert not [
         each
         for each in voter.data_dir.rglob("*")

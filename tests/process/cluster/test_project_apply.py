@@ -166,7 +166,7 @@ async def test_a_broken_step_is_reported_and_the_last_good_version_runs(
         for name, content, line in (
             ("steps/_rates.py", "\nRATE = (", 2),
             ("steps/_rates.py", "\n\nRATE = 1 / 0", 3),
-            ("steps/_rates.py", "import msgspec", 1),  # It is installed here, but not in a package host.
+            ("steps/_rates.py", "import jsonschema", 1),  # The node has it, but deployed code does not.
         ):
             write({name: content})
             [problem] = await sync_project(client, project)
