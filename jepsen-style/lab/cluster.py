@@ -133,6 +133,8 @@ def cluster(
                 )
         stack.callback(nodes.close)
         for node in (*nodes.all, nodes.spare):
+            if not node.is_witness:
+                node.options += ["--labels", f"host={node.host}"]
             if layout is not None:
                 node.has_session = True
                 node.env["LAB_LOG_ENTRIES"] = str(FAR_LOG_ENTRIES)

@@ -23,7 +23,11 @@ class Effects:
         self._accepted: dict[str, str] = {}
 
     async def client(self, run: Run, number: int) -> None:
-        """Start payments in sequence. Each runs for up to 1 s, or for longer than the worker timeout."""
+        """Start payments in sequence. Each runs for up to 1 s, or for longer than the worker timeout.
+
+        Half of the clients prefer a random node for each payment. Otherwise, one node has the capacity for all
+        payments, and a fault on any other interrupts none.
+        """
         rng = run.rng(self.name, number)
         count = 0
         while not run.stopping.is_set():
@@ -41,7 +45,8 @@ class Effects:
                 "initial_interval_s": 0.1,
                 "max_interval_s": 1,
             }
-            step = {"id": "pay", "type": "lab_pay", "data": data, "policy": {"retry": retry}}
+            labels = {"labels": {"prefer:host": str(rng.choice(run.nodes))}} if number % 2 else {}
+            step = {"id": "pay", "type": "lab_pay", "data": data, "policy": {"retry": retry, **labels}}
             body = {"workflow": {"language": 2, "nodes": [step], "edges": []}}
             accepted = await run.start(self.name, number, key, body, rng)
             if accepted is None:
