@@ -31,7 +31,7 @@ in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with T
 
 
 async def test_unstarted_tasks_are_returned_and_a_running_write_continues(tmp_path: Path) -> None:
-    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0, has_fixed_slots=True) as under_test:
         log = tmp_path / "log"
         data = {"log": str(log), "until": str(tmp_path / "go")}
         runs, behind = (under_test.submit("write_computes", data=data) for _ in range(2))
@@ -50,7 +50,7 @@ async def test_unstarted_tasks_are_returned_and_a_running_write_continues(tmp_pa
 async def test_a_cancellation_sets_ctx_cancelled_in_running_writes_and_starts_no_other(
     tmp_path: Path,
 ) -> None:
-    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0, has_fixed_slots=True) as under_test:
         pool, log, go = under_test.pool, tmp_path / "log", tmp_path / "go"
         log.touch()
 
@@ -91,7 +91,7 @@ async def test_a_cancellation_sets_ctx_cancelled_in_running_writes_and_starts_no
 
 
 async def test_a_write_that_a_dead_runner_had_not_started_is_returned(tmp_path: Path) -> None:
-    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0, has_fixed_slots=True) as under_test:
         log = tmp_path / "log"
         data = {"log": str(log), "until": str(tmp_path / "go")}
         runs, behind = (under_test.submit("write_computes", data=data) for _ in range(2))
