@@ -375,7 +375,9 @@ class Gossip:
             self._dropped["malformed"] += 1
             return
         self._dropped["unknown_message"] += unknown
-        core, now = self._running(), asyncio.get_running_loop().time()
+        core, now = self._core, asyncio.get_running_loop().time()
+        if core is None:  # The sockets are still being bound. The sender probes again.
+            return
         try:
             for message in messages:
                 self._perform(core.handle(now, message, source))

@@ -192,3 +192,11 @@ def _nonsense(rng: random.Random, depth: int) -> object:
             return [_nonsense(rng, depth - 1) for _ in range(rng.randrange(6))]
         case _:
             return {"a": _nonsense(rng, depth - 1)}
+
+
+async def test_a_packet_that_arrives_while_the_sockets_are_bound_is_dropped() -> None:
+    starting = Gossip(node_id="n1", keyring=Keyring([KEY]), cluster_id="c", bind=Address("127.0.0.1", 0))
+    ping = Ping(1, NodeId("n2"), 1, NodeId("n1"))
+    starting.on_datagram(stranger().encrypt(encode_datagram([ping])), SOURCE)
+    async with starting:
+        assert (starting.stats().received, starting.stats().sent) == (1, 0)

@@ -265,10 +265,16 @@ async def test_a_node_with_a_gap_gives_no_records_to_others(tmp_path):
 async def test_a_reader_cancelled_during_its_flush_does_not_block_later_flushes(tmp_path):
     async with running(tmp_path, {"plan": chain(1)}, serve=True) as rig:
         ann = Caller("local:ann", "default", "admin", "local")
-        await rig.run(by=ann)
-        reader = asyncio.create_task(rig.engine.singleton(AuditLog).head())
-        await asyncio.sleep(0)
+        runs = 0
+        while runs < 20:  # If a periodic flush has already stored the record, the reader starts none.
+            await rig.run(by=ann)
+            runs += 1
+            reader = asyncio.create_task(rig.engine.singleton(AuditLog).head())
+            await asyncio.sleep(0)
+            if rig.engine.stores.is_flushing:
+                break
+            await reader
         assert rig.engine.stores.is_flushing
         reader.cancel()
         await rig.run(by=ann)
-        assert (await rig.engine.singleton(AuditLog).head()).number == 2
+        assert (await rig.engine.singleton(AuditLog).head()).number == runs + 1
