@@ -237,12 +237,18 @@ class PayloadService:
     # ---- storing ----------------------------------------------------------------------------------------------
 
     async def keep(
-        self, source: PayloadSource | bytes, *, tenant: str, keep_s: float | None = None, repair: bool = False
+        self,
+        source: PayloadSource | bytes,
+        *,
+        tenant: str,
+        keep_s: float | None = None,
+        repair: bool = False,
+        is_rounded: bool = False,
     ) -> PayloadReference:
         """Store a tenant's value on a majority of the voters for at least `keep_s`, and return its reference.
 
         With `repair`, the value is sent even if it is already stored. Raises `TooLarge`, `StorageFull` or
-        `Unavailable`. Anything that a failure leaves behind is collected later.
+        `Unavailable`. Anything that a failure leaves behind is collected later. For `is_rounded`, see `PayloadRow`.
         """
         if isinstance(source, bytes):
             source = BytesSource(source)
@@ -257,7 +263,9 @@ class PayloadService:
             if storing is None:
                 break
             await asyncio.wait({storing})
-        work = self._replicate(manifest, source, self.settings.keep_s if keep_s is None else keep_s, repair)
+        work = self._replicate(
+            manifest, source, self.settings.keep_s if keep_s is None else keep_s, repair, is_rounded
+        )
         storing = self._loop.create_task(work, name="payloads.keep")
         self._storing[reference.hash] = storing
         try:
@@ -269,11 +277,13 @@ class PayloadService:
                 del self._storing[reference.hash]
 
     async def _replicate(
-        self, manifest: PayloadManifest, source: PayloadSource, keep_s: float, repair: bool
+        self, manifest: PayloadManifest, source: PayloadSource, keep_s: float, repair: bool, is_rounded: bool
     ) -> PayloadReference:
         reference = manifest.reference
         chunks = b"".join(manifest.chunks)
-        pin = wire.encode(wire.PinCall(manifest.size, manifest.head, chunks, keep_s, manifest.tenant))
+        pin = wire.encode(
+            wire.PinCall(manifest.size, manifest.head, chunks, keep_s, manifest.tenant, is_rounded)
+        )
         try:
             async with asyncio.timeout(self.settings.store_timeout_s):
                 async with self._transfer_slot(len(manifest.chunks)):
@@ -580,7 +590,7 @@ class PayloadService:
         manifest = PayloadManifest(call.size, call.head, split_hashes(call.chunks), call.tenant)
         if manifest.problem:
             raise RequestInvalid(manifest.problem)
-        view = await self._coordinator.payload_pins.pin(manifest, call.keep_s)
+        view = await self._coordinator.payload_pins.pin(manifest, call.keep_s, is_rounded=call.is_rounded)
         return wire.encode(wire.PinResponse(view, sorted(self._voters())))
 
     async def _on_stored(self, caller: str, payload: bytes) -> bytes:
@@ -613,7 +623,7 @@ class PayloadService:
         row = self._coordinator.payloads.rows.get(name)
         if row is None:
             return None
-        view = PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant)
+        view = PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant, row.is_rounded)
         return wire.PayloadLocation(view, row.manifest.encoded(), sorted(self._voters()))
 
     async def _on_put(self, caller: str, payload: bytes) -> bytes:

@@ -31,6 +31,7 @@ class PinCall(Struct, array_like=True, frozen=True):
     chunks: bytes
     keep_s: float
     tenant: str = DEFAULT_TENANT
+    is_rounded: bool = False
 
 
 class PinResponse(Struct, array_like=True, frozen=True):

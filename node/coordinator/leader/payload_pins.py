@@ -40,11 +40,12 @@ class PayloadPins:
         self._commands = commands
         self._cursor = 0
 
-    async def pin(self, manifest: PayloadManifest, keep_s: float) -> PayloadView:
+    async def pin(self, manifest: PayloadManifest, keep_s: float, *, is_rounded: bool = False) -> PayloadView:
         """Pin a payload, so that voters may store its chunks. Raises TooLarge, StorageFull, NotLeader and others."""
         chunks = b"".join(manifest.chunks)
         pinned: PayloadView = await self._commands.propose(
-            c.PinPayload(manifest.size, manifest.head, chunks, keep_s, manifest.tenant), size=len(chunks)
+            c.PinPayload(manifest.size, manifest.head, chunks, keep_s, manifest.tenant, is_rounded),
+            size=len(chunks),
         )
         return pinned
 

@@ -249,6 +249,24 @@ def test_a_rounded_decimal_is_refused_in_graphql_files_inline_definitions_and_lo
     assert "as a string" in node.cli("run", "--id", "amount", "-i", f"@{file}").stderr
 
 
+@pytest.mark.parametrize("padding", [0, 200_000])
+def test_a_rounded_decimal_is_refused_in_an_uploaded_payload(node, padding):
+    def upload(price):
+        text = f'{{"count": 1, "price": {price}, "note": "{"x" * padding}"}}'
+        request = Request(f"{node.address}/v1/payloads", text.encode(), node.headers, method="PUT")
+        with urlopen(request) as response:
+            return {"$payload": json.load(response)["payload"]}
+
+    def start(line):
+        return {"workflow_id": "amount", "inputs": {"line": line}}
+
+    assert refused(node, "/v1/executions", start(upload(ROUNDED))) == "inputs"
+    keyed = {"payload": upload(ROUNDED), "start": {"inputs": {"line": LINE}}}
+    assert refused(node, "/v1/executions/double%2Fu/signals/line", keyed) == "payload"
+    for line in (upload("2.5"), upload(f'"{ROUNDED}"')):
+        assert post(node, "/v1/executions", start(line))[0] == 202
+
+
 def test_triggers_refuse_a_rounded_decimal_and_a_bad_input(node):
     def put(name, when, inputs):
         return node.request(

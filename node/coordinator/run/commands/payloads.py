@@ -11,7 +11,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
 from node.coordinator.state.retention_rules import unretained_payloads
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.references import PayloadManifest, split_hashes
 
 _MOVED_KEEP_S: Final = 3600.0
@@ -25,12 +25,16 @@ class PinPayload(InternalCommand, frozen=True, tag=50):
     chunks: bytes
     keep_s: float
     tenant: str = DEFAULT_TENANT
+    is_rounded: bool = False
 
     def apply(self, t: Transition) -> CommandResponse:
         manifest = PayloadManifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
         limits = t.state.limits.payloads
         quota = t.state.access.quotas.get(self.tenant, NO_QUOTA).payload_bytes_max
-        return t.state.payloads.pin(manifest, _retained_until(t, self), limits, quota)
+        view = t.state.payloads.pin(manifest, _retained_until(t, self), limits, quota)
+        if self.is_rounded and t.state.level >= LEVEL_0_24:
+            t.state.payloads.rows[view.hash].is_rounded = True
+        return view
 
 
 class PinMovedPayload(InternalCommand, frozen=True, tag=575):

@@ -65,6 +65,7 @@ class PayloadRow(Struct, array_like=True):
     keep_until: float  # cluster time
     references: int = 0  # from live executions and packages; recomputed on loading
     tenant: str = DEFAULT_TENANT
+    is_rounded: bool = False  # a number of the uploaded JSON has lost digits; from feature level 21 on
 
     @property
     def manifest(self) -> PayloadManifest:
@@ -81,6 +82,7 @@ class PayloadView(Struct, array_like=True, frozen=True):
     stored: bool
     keep_until: float
     tenant: str = DEFAULT_TENANT
+    is_rounded: bool = False
 
     @property
     def reference(self) -> PayloadReference:
@@ -317,7 +319,7 @@ class PayloadTable:
         self.revision += 1
 
     def _view(self, name: bytes, row: PayloadRow) -> PayloadView:
-        return PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant)
+        return PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant, row.is_rounded)
 
 
 class _PayloadRowTable(Table[Rows[bytes, PayloadRow]]):

@@ -125,6 +125,7 @@ async def put_payload(
         encrypted_spool_files(call.node.payloads.spool, 3) as (body, value, encrypted),
     ):
         size = await receive_to_file(call, body, PAYLOAD_BYTES_MAX, _too_large())
+        is_rounded = False
         async with transfers.converting:
             if is_file:
                 head = codec.encode_bytes_header(size, declared.strip() or None, name or None)
@@ -134,15 +135,15 @@ async def put_payload(
             elif kind == "text/plain":
                 await _convert_text(body, value, size)
             else:
-                await convert("to-older-value" if is_older else "to-value", body, value)
+                is_rounded = await convert("to-older-value" if is_older else "to-value", body, value)
             body.unlink()
-        reference, view = await _store(call, value, encrypted, keep_s)
+        reference, view = await _store(call, value, encrypted, keep_s, is_rounded=is_rounded)
     stored = Payload(payload=reference.hash.hex(), bytes=view.size, kept_until=view.keep_until)
     return Response(stored, headers=b"Location: /v1/payloads/%b\r\n" % stored.payload.encode())
 
 
 async def _store(
-    call: Call, value: SpoolFile, encrypted: SpoolFile, keep_s: float
+    call: Call, value: SpoolFile, encrypted: SpoolFile, keep_s: float, *, is_rounded: bool
 ) -> tuple[PayloadReference, PayloadView]:
     """Encrypt and store a file. The body cannot be read again, so this follows a tenant that has moved meanwhile."""
     tenant, is_encrypted = callers_tenant(), False
@@ -157,7 +158,7 @@ async def _store(
                 await asyncio.to_thread(encrypt_file, value, encrypted, encryptor)
             is_encrypted = True
         reference = await server.node.payloads.keep(
-            encrypted if is_encrypted else value, tenant=tenant, keep_s=keep_s
+            encrypted if is_encrypted else value, tenant=tenant, keep_s=keep_s, is_rounded=is_rounded
         )
         return reference, (await server.node.payloads.look(reference.hash, tenant)).view
 

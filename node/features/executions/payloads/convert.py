@@ -4,7 +4,8 @@ The command is `python -m node.features.executions.payloads.convert MODE IN OUT 
 a pipe with the keys of the two files.
 
 Large documents are converted in a separate process, because a parser needs several times their size in memory, and
-exiting returns that memory to the system. The exit status is 0, or 2 with a one-line error on stderr.
+exiting returns that memory to the system. The exit status is 0, or 3 if a number has lost digits, or 2 with a one-line
+error on stderr.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from node.helper_process import (
     module_command,
     run_to_exit,
 )
+from thaiyyal.contract.rounded_numbers import rounded_numbers
 
 ConversionMode = Literal["to-value", "to-older-value", "to-json"]
 """The direction of a conversion. `to-older-value` writes an encoding that release 0.1.0 can also read."""
@@ -29,6 +31,7 @@ IN_PROCESS_BYTES_MAX: Final = 128 * 1024
 """The largest document that is converted without a subprocess. It takes a few milliseconds."""
 MEMORY_BYTES_MAX: Final = 4 * 1024**3
 TIME_S_MAX: Final = 120.0
+_ROUNDED: Final = 3
 
 
 def to_value(document: bytes, *, older: bool = False) -> bytes:
@@ -53,10 +56,13 @@ def to_json(value: bytes) -> bytes:
     return value_json(value)
 
 
-async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> None:
-    """Convert the file `source` and write the result to `target`. Raises `RequestInvalid` or `ThaiyyalError`."""
-    if await asyncio.to_thread(_convert_small, mode, source, target):
-        return
+async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> bool:
+    """Convert the file `source` and write the result to `target`. Return whether it has any `rounded_numbers`.
+
+    Raises `RequestInvalid` or `ThaiyyalError`.
+    """
+    if await asyncio.to_thread(source.size) <= IN_PROCESS_BYTES_MAX:
+        return await asyncio.to_thread(_convert, mode, source, target)
     keys, writer = os.pipe()
     try:
         with open(writer, "wb") as pipe:  # noqa: ASYNC230 - the keys fit in the pipe's buffer
@@ -69,21 +75,15 @@ async def convert(mode: ConversionMode, source: SpoolFile, target: SpoolFile) ->
         os.close(keys)
     if status == 2:
         raise RequestInvalid(error_output, code="not_json", status=400)
-    if status:
+    if status not in (0, _ROUNDED):
         raise ThaiyyalError(f"a document could not be converted: exit status {status}")
+    return status == _ROUNDED
 
 
-def _convert_small(mode: ConversionMode, source: SpoolFile, target: SpoolFile) -> bool:
-    """Convert the file in this process if it is small, and return whether it was converted."""
-    if source.size() > IN_PROCESS_BYTES_MAX:
-        return False
-    _convert(mode, source, target)
-    return True
-
-
-def _convert(mode: str, source: SpoolFile, target: SpoolFile) -> None:
+def _convert(mode: str, source: SpoolFile, target: SpoolFile) -> bool:
     data = source.read_bytes()
     target.write_bytes(to_json(data) if mode == "to-json" else to_value(data, older=mode == "to-older-value"))
+    return mode != "to-json" and bool(rounded_numbers(data))
 
 
 def main() -> None:
@@ -92,7 +92,7 @@ def main() -> None:
     source, target = [SpoolFile(Path(path), os.read(keys, KEY_BYTES)) for path in sys.argv[2:4]]
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     try:
-        _convert(mode, source, target)
+        sys.exit(_ROUNDED if _convert(mode, source, target) else 0)
     except RequestInvalid as error:
         print(error.message[:1000], file=sys.stderr)
         sys.exit(2)
