@@ -201,6 +201,7 @@ class Turn(Struct, frozen=True, array_like=True):
     held_signals: list[int] = []  # Ended calls whose signal the function may still give back.
     cut_offs: list[tuple[str, str, str, int]] = []  # (source line, step ID, step ID of a signal, tasks)
     python: str = ""  # The minor version of the interpreter. Since feature level 21.
+    repeats: list[tuple[int, int]] = []  # (call number, `Call.repeats`)
 
 
 class Spawn(Struct, frozen=True, array_like=True):

@@ -29,6 +29,7 @@ from thaiyyal.workflows.event_loop import CURRENT_RULES, Rules, WorkflowLoop
 from thaiyyal.workflows.failures import RestartRequested, failed_events, failure_of, first_member
 from thaiyyal.workflows.guards import Guards
 from thaiyyal.workflows.hidden_calls import imported_names, watcher
+from thaiyyal.workflows.repeated_writes import RepeatedWrites
 from thaiyyal.workflows.tasks.activity import SIGNAL_TYPE, TaskActivity
 from thaiyyal.workflows.tasks.supervisor import TaskSupervisor
 from thaiyyal.workflows.values.arrivals import set_aside_bad_starts
@@ -86,6 +87,8 @@ class FunctionRun:
         self.open: Final[dict[int, _OpenCall]] = {}
         self.new_calls: list[list[Any]] = []
         self.new_cancellations: list[list[int]] = []
+        self.new_repeats: list[list[int]] = []
+        self._writes: Final = RepeatedWrites()
         self._cancelled: set[int] = set()  # during a replay
         self.outcome = ""
         self.result: Any = None
@@ -299,6 +302,9 @@ class FunctionRun:
         if is_signal:
             self._return_unwanted_signals(name)
         number = self.issue(site, arguments, location)
+        first = self._writes.first_call(site, arguments, number)
+        if first != number and number >= len(self._recorded) and self.version > 1:
+            self.new_repeats.append([number, first])
         self.open[number] = _OpenCall(site.id, location, future, is_signal)
         try:
             return await self.activity.wait_for_call(future, site, location, number, name)

@@ -29,6 +29,7 @@ commands, and none of its calls is running, the response is `{"result": …}` or
 - `session`, `received`, and `python`: the minor version of the interpreter, such as `3.15`.
 - `first_call`, and `calls`: `[step, arguments, location, events received before]` for each new call.
 - `cancelled`: `[call, events received before]` for each newly cancelled call.
+- `repeats`, if there are any: `[call, earlier call]` for each new call that repeats a write with the policy `undo`.
 - `held_signals`: the ended calls whose signal the function has not looked at. Cancelling one gives its signal back.
 - `cut_offs`: `[location, step, signal, number of tasks]` for the unfinished tasks, once the function has ended or
   restarts. `step` and `signal` are the step IDs of its call and of the signal that it was handling, or "".
@@ -121,6 +122,8 @@ class TurnHandler:
         run.new_calls, run.new_cancellations = [], []
         if run.generated.new:
             response["generated"], run.generated.new = run.generated.new, []
+        if run.new_repeats:
+            response["repeats"], run.new_repeats = run.new_repeats, []
         run.new_cut_offs = []
         if len(self._sessions) > sessions_max:
             self._sessions.pop(next(iter(self._sessions))).run.discard()

@@ -268,6 +268,79 @@ def test_a_retry_is_refused_if_it_would_use_the_result_of_a_compensated_write(dr
     assert (d.root.status, is_compensated(d.root), len(undone(d))) == ("failed", True, 1)
 
 
+def repeating(second='book(ctx, "seat")', error="TimeoutError"):
+    return f"""{UNDO}
+    @workflow
+    async def main(ctx):
+        try:
+            return await asyncio.wait_for(book(ctx, "seat"), 5)
+        except {error}:
+            return await {second}
+    """
+
+
+@pytest.mark.parametrize("second", ['book(ctx, "seat")', 'ctx.call(write, what="seat")'])
+@pytest.mark.parametrize("error", [None, "refused"])
+def test_a_repeated_write_starts_after_the_abandoned_one_is_compensated(drive, second, error):
+    d = drive(repeating(second))
+    d.begin()
+    first = d.dispatch("write")
+    d.run()
+    d.wait(5)
+    d.run()
+    assert d.root.calls.to_reopen == [2]
+    d.report(first, error)
+    if error is None:
+        d.run(until=["undo"])
+        assert (d.written, d.root.calls.to_reopen) == (["seat"], [2])
+    assert d.result() == "wrote seat"
+    assert undone(d) == ([] if error else [("seat", "wrote seat")])
+    d.check_recordings()
+
+
+def test_a_write_with_other_arguments_does_not_wait_for_a_compensation(drive):
+    d = drive(repeating('book(ctx, "other seat")'))
+    d.begin()
+    d.dispatch("write")
+    d.run()
+    d.wait(5)
+    d.run()
+    assert "other seat" in d.written
+
+
+@pytest.mark.parametrize("receipt", [None, "receipt"])
+def test_a_repeated_write_waits_until_the_one_in_doubt_is_resolved(drive, receipt):
+    d = drive(repeating(error="CallFailed"))
+    d.begin()
+    d.fail("write", "outcome_unknown")
+    d.run()
+    assert (d.view().cleanup.compensation, d.root.calls.to_reopen) == ("blocked", [2])
+    d.apply(c.ResolveWrite(ROOT, "write", (1,), receipt and value(receipt), "ann", "", ""))
+    assert (d.result(), undone(d)) == ("wrote seat", [("seat", receipt)] if receipt else [])
+    d.check_recordings()
+
+
+def test_a_repeated_write_that_times_out_while_it_waits_is_never_sent(drive):
+    d = drive(f"""{UNDO}
+    @workflow
+    async def main(ctx):
+        for number in range(3):
+            try:
+                return number, await asyncio.wait_for(book(ctx, "seat"), 5)
+            except TimeoutError:
+                pass
+    """)
+    d.begin()
+    first = d.dispatch("write")
+    for _ in range(2):
+        d.run()
+        d.wait(5)
+    d.run()
+    d.report(first)
+    assert (d.result(), d.written) == ([2, "wrote seat"], ["seat"] * 3)  # The second is the compensation.
+    d.check_recordings()
+
+
 def children(body, second="child", host="a"):
     return f"""{UNDO}
     @workflow(policy={{"key": "inputs.host"}})

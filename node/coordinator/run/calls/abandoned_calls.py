@@ -25,6 +25,21 @@ def compensate_abandoned(
         make_due(x.saga, [place_key(history.calls[number].step, (number,)) for number in numbers])
 
 
+def writes_being_undone(x: Execution, program: Program, history: CallHistory) -> set[int]:
+    """Return the `Call.repeats` of the calls that must wait, because a compensation would undo them too.
+
+    Nothing waits in a cancelled execution, whose compensations run only after its function has ended.
+    """
+    if history.cancellation is not None or x.saga is None:
+        return set()
+    entries = (*x.saga.due.values(), *filter(None, [x.saga.running]))
+    numbers = [entry.path[0] for entry in entries if entry.path]
+    calls, running = history.calls, [path[0] for body, path in x.scopes or () if body == program.call_body]
+    cancelled = [n for n in running if calls[n].cancelled_after != NEVER]
+    numbers += [n for n in cancelled if program.call_segments[calls[n].step] in program.undo_of]
+    return {n if calls[n].repeats == NEVER else calls[n].repeats for n in numbers if n < len(calls)}
+
+
 def may_be_failing(history: CallHistory) -> bool:
     """Return whether the function may be about to fail or be cancelled.
 

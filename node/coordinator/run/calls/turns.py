@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
-from node.coordinator.run.calls.abandoned_calls import compensate_abandoned
+from node.coordinator.run.calls.abandoned_calls import compensate_abandoned, writes_being_undone
 from node.coordinator.run.calls.events import (
     add_event,
     calls_max,
@@ -68,6 +69,9 @@ def turn_problem(x: Execution, program: Program, segment: int, spawn: Spawn) -> 
     for number, _ in turn.cancelled:
         if not 0 <= number < len(history.calls) + len(turn.calls):
             return _MISMATCH
+    for number, first in turn.repeats:
+        if not 0 <= first < number or not 0 <= number - len(history.calls) < len(turn.calls):
+            return _MISMATCH
     if (
         len(turn.calls) + len(turn.generated) != len(spawn.items)
         or not max(history.received, 0) <= turn.received <= len(history.events)
@@ -123,13 +127,32 @@ def apply_turn(t: Transition, x: Execution, program: Program, attempt: Attempt, 
     history.received = turn.received
     if turn.outcome == "failed":
         history.failed_at = min(max(turn.failed_at, NEVER), turn.received)
-    numbers, history.to_reopen = [*history.to_reopen, *range(first, len(history.calls))], []
-    for number in numbers:
-        _start_call(t, x, program, history, number)
+    _start_calls(t, x, program, history, range(first, len(history.calls)))
     attempt.stage = Stage.LOOP
     if t.state.level >= LEVEL_0_24:
         t.advance_cleanup(x, program)
     continue_function(t, x, program, history, attempt)
+
+
+def start_waiting_calls(t: Transition, x: Execution, program: Program) -> None:
+    """Start the repeated writes that no longer wait for a compensation, unless the next turn will do that."""
+    history, attempt = x.calls, x.attempts.get(program.function_segment)
+    if history is not None and attempt is not None and attempt.stage == Stage.LOOP and x.failed is None:
+        _start_calls(t, x, program, history, ())
+
+
+def _start_calls(
+    t: Transition, x: Execution, program: Program, history: CallHistory, new: Iterable[int]
+) -> None:
+    numbers, history.to_reopen, undone = [*history.to_reopen, *new], [], None
+    for number in numbers:
+        call = history.calls[number]
+        if call.repeats != NEVER and call.cancelled_after == NEVER:
+            undone = writes_being_undone(x, program, history) if undone is None else undone
+            if call.repeats in undone:
+                history.to_reopen.append(number)
+                continue
+        _start_call(t, x, program, history, number)
 
 
 def _register(t: Transition, x: Execution, step: str, number: int, item: bytes) -> None:
@@ -147,6 +170,8 @@ def _record_calls(t: Transition, x: Execution, history: CallHistory, spawn: Spaw
             call.keys = {text: keys[index] for text, keys in spawn.keys.items() if keys[index]} or None
         history.calls.append(call)
         t.retain_payloads(x, item)
+    for number, first in turn.repeats:
+        history.calls[number].repeats = first
     t.count_bytes(x, size)
 
 

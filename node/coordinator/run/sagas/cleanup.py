@@ -7,6 +7,7 @@ instead, and handlers are unaffected by that.
 from __future__ import annotations
 
 from node.coordinator.run.calls.abandoned_calls import may_be_failing, retry_needs_undone_call
+from node.coordinator.run.calls.turns import start_waiting_calls
 from node.coordinator.run.encoded_values import error_for_journal, truncate_error
 from node.coordinator.run.interventions.operator_actions import resume_paused_attempts
 from node.coordinator.run.lifecycle.activation import open_segment
@@ -82,6 +83,8 @@ def _stop_normal_flow(t: Transition, x: Execution, program: Program, error: Step
 
 def advance_cleanup(t: Transition, x: Execution, program: Program) -> None:
     """Take the next step of the cleanup, unless something still runs that has to end first."""
+    if x.calls is not None and x.calls.to_reopen:
+        start_waiting_calls(t, x, program)
     saga = x.saga
     if saga is None or x.status or x.ending or saga.running is not None or saga.finally_status == "running":
         return

@@ -40,6 +40,7 @@ class Call(Struct, array_like=True, gc=False):
     has_started: bool = False
     keys: dict[str, str] | None = None  # the policy keys of its item, by expression
     is_retried: bool = False  # its failure ended an execution that was then retried; from feature level 21 on
+    repeats: int = NEVER  # the first write with `undo` that had its step type and arguments; from level 21 on
 
 
 class CallEvent(Struct, array_like=True, frozen=True, gc=False):
@@ -77,7 +78,7 @@ class CallHistory(Struct, array_like=True):
     failed_at: int | None = None  # the event that made it fail; `NEVER` if it failed before the first
     cancellation: str | None = None  # the message of the execution's cancellation, once that is requested
     signals: dict[int, tuple[str, bytes]] = {}  # by call: signals that the function may still give back
-    to_reopen: list[int] = []  # calls that start again after the next turn, in a retry or a fork
+    to_reopen: list[int] = []  # calls that have yet to start: in a retry or a fork, or after a compensation
     origin_events: int = (
         NEVER  # a fork leaves the compensations of calls with `after` up to this to its origin
     )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.state import CallHistory, EventKind, Execution
+from node.coordinator.interface.state import NEVER, CallHistory, EventKind, Execution
 from node.json_fields import Count, Doc, OmitIfNone, Timestamp, schema_name
 from node.values.fields import BigValue
 
@@ -87,7 +87,7 @@ class ListCalls(Query[CallPage], frozen=True):
             end = history.events[end_event - 1]
             status, finished_at = _STATUSES[end.kind], end.at
             result = None if end.kind == EventKind.STOPPED else end.value
-        elif call.has_started:
+        elif call.has_started or (call.repeats != NEVER and number in history.to_reopen):
             status, finished_at = "cancelled" if x.status else "open", x.finished_at or None
         return CallView(
             number=number,

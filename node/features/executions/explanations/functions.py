@@ -110,10 +110,15 @@ def function_reason(state: State, x: Execution, program: Program, attempt: Attem
         )
     if attempt.stage != Stage.LOOP:
         return None
+    waiting = history.running + len(history.to_reopen)
+    text = f"the function has made {format_count(len(history.calls), 'call')}, and waits for {waiting}"
+    if history.to_reopen:
+        call = history.calls[history.to_reopen[0]]
+        text += f"; {call.step} at {call.location} repeats an abandoned write, and starts once that is compensated"
     return StepWaitReason(
         step=step,
         code="calls",
-        text=f"the function has made {format_count(len(history.calls), 'call')}, and waits for {history.running}",
+        text=text,
         since=attempt.since,
         detail={"calls": len(history.calls), "running": history.running},
     )

@@ -39,6 +39,7 @@ class _Response(msgspec.Struct):
     held_signals: list[_Count] = []
     cut_offs: list[tuple[str, str, str, _Count]] = []
     python: Annotated[str, msgspec.Meta(max_length=8)] = ""
+    repeats: list[tuple[_Count, _Count]] = []
 
 
 def is_code_step(step: Step, level: int = 2) -> bool:
@@ -145,6 +146,7 @@ def spawn_of_turn(step: int, response: Mapping[str, Any], data: Mapping[str, Map
         found.held_signals,
         found.cut_offs,
         python=found.python,
+        repeats=found.repeats,
     )
     return Spawn(step, items, 0, 0, session, is_bare=True, turn=turn)
 
