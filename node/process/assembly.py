@@ -85,6 +85,7 @@ class NodeAssembly:
         self.settings = settings
         self.local_node = local_node
         self.partition = partition
+        self.supervisor = lifecycle.supervisor
         self._root: Path = settings.data_dir if default is None else default._root
         self.partitions: LocalPartitions = (
             LocalPartitions(settings.data_dir, is_first_start=local_node.is_first_start)

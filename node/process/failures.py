@@ -84,6 +84,11 @@ def remedy_for(error: BaseException | None) -> FailureRemedy:
     return FailureRemedy.RESTART
 
 
+def is_deliberate_stop(error: BaseException | None) -> bool:
+    """Return whether a component has raised this error because it found that the node must not run."""
+    return isinstance(error, PeerFailed | LevelUnknown | SiteRefused)
+
+
 def explain_start_failure(error: BaseException, settings: NodeSettings) -> PeerFailed | None:
     """Return a `PeerFailed` for an error that an operator can fix, or None for a bug that needs its traceback."""
     if isinstance(error, PeerFailed):

@@ -1,6 +1,7 @@
 """Tracks a node's open resources and background tasks, and closes them in reverse order.
 
-If a background task ends unexpectedly, the node stops with an error that names the task.
+A failed service is restarted (node/supervisor.py). Only an essential task stops its node or partition, with an error
+that names the task. These are the Raft log, the network below it, and the stores.
 """
 
 from __future__ import annotations
@@ -12,8 +13,9 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 from node.coordinator.state.feature_levels import LevelUnknown
-from node.process.failures import PeerFailed, remedy_for
+from node.process.failures import PeerFailed, is_deliberate_stop, remedy_for
 from node.site_file import SiteRefused
+from node.supervisor import Service, Supervisor
 
 log = logging.getLogger(__name__)
 
@@ -21,8 +23,10 @@ log = logging.getLogger(__name__)
 class NodeLifecycle(AsyncExitStack):
     """Owns the resources and background tasks of a node or a partition. Must be created in a running event loop."""
 
-    def __init__(self, owner: str = "node") -> None:
+    def __init__(self, owner: str = "node", supervisor: Supervisor | None = None) -> None:
+        """Create the lifecycle. A partition passes the supervisor of its node."""
         super().__init__()
+        self.supervisor = supervisor or Supervisor(is_deliberate_stop)
         self._owner = owner
         self._running: dict[asyncio.Future[Any], str] = {}
         self._faulted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -30,10 +34,14 @@ class NodeLifecycle(AsyncExitStack):
         """Set when the node has left its cluster, which stops the node without an error."""
 
     def run(self, name: str, work: Coroutine[Any, Any, Any]) -> None:
-        """Run `work` as a named background task until `aclose` reaches it."""
+        """Run `work` as an essential task until `aclose` reaches it."""
         task = asyncio.create_task(work, name=name)
         self._running[task] = name
         self.push_async_callback(_cancel_and_wait, task)
+
+    def supervise(self, name: str, service: Service) -> None:
+        """Run a service until `aclose` reaches it, and restart it whenever it fails."""
+        self.run(name, self.supervisor.run_service(name, service))
 
     def fail(self, error: BaseException) -> None:
         """Stop the node because of an error outside the background tasks. Only the first error counts."""

@@ -8,7 +8,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from node import clocks
+from node.api.responses.render import time_text
 from node.build import build
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.leader.leader_metrics import coordinator_metrics
 from node.interpreter import interpreter_facts
 from node.language.catalogue.custom_steps import describe_module_step
@@ -17,6 +19,7 @@ from node.language.steps.base import StepType
 from node.peers.status import PeerConnectionStatus
 from node.process.assembly import NodeAssembly
 from node.process.network import VERSION
+from node.supervisor import Failure
 from node.telemetry.measurements import LoopLag, measure_disk
 from node.worker.pool_stats import PoolStats
 from raft.machine import RaftStatus
@@ -51,6 +54,7 @@ class NodeStatusReporter:
             "uptime_s": round(clocks.elapsed() - self._started_at, 1),
             "python": interpreter_facts(),
             "modules": list(node.settings.worker.load),
+            "failures": [describe_failure(failure) for failure in node.supervisor.failures()],
             **({"raft": describe_raft(log)} if log is not None else {}),
             "payloads": node.payloads.stats(),
             "runners": describe_runners(node.runners.pool.stats())
@@ -109,6 +113,17 @@ def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
         [*(entry for entry in describe_builtin_types() if entry["name"] not in taken), *own],
         key=lambda entry: entry["name"],
     )
+
+
+def describe_failure(failure: Failure) -> dict[str, Any]:
+    """Return a failing service or partition as JSON data."""
+    return {
+        "name": failure.name,
+        "partition": failure.partition or DEFAULT_PARTITION,
+        "error": failure.error,
+        "restarts": failure.restarts,
+        "since": time_text(failure.since),
+    }
 
 
 def describe_raft(status: RaftStatus) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from typing import Annotated, Any, NotRequired, Required, TypedDict
 
 from msgspec import Struct
 
-from node.json_fields import Count, Doc, OmitIfEmpty, Schema, schema_name
+from node.json_fields import Count, Doc, OmitIfEmpty, Schema, TimeText, schema_name
 from node.language.catalogue.functions import FunctionDoc
 
 
@@ -30,6 +30,16 @@ class LeaderStatus(Struct, frozen=True, kw_only=True):
     problem: OmitIfEmpty[str | None]
 
 
+class ServiceFailure(TypedDict):
+    """A service or partition that is stopped, or has failed within the last minute."""
+
+    name: Annotated[str, Doc("The name of the service, or `partition` if the whole partition has stopped.")]
+    partition: str
+    error: Annotated[str, Doc("The latest error.")]
+    restarts: Annotated[Count, Doc("The restarts since the first of these failures.")]
+    since: TimeText
+
+
 @schema_name("Status")
 class NodeStatus(TypedDict, total=False):
     """The status of a node. Its components may add further keys."""
@@ -49,6 +59,7 @@ class NodeStatus(TypedDict, total=False):
     cluster: Annotated[str, Doc("The host:port that other nodes connect to.")]
     data_dir: str
     uptime_s: float
+    failures: Annotated[list[ServiceFailure], Doc("The failing services and partitions of the whole node.")]
     raft: Annotated[dict[str, Any], Doc("The state of the Raft log, on a voter.")]
     payloads: dict[str, Any]
     runners: dict[str, Any]
