@@ -55,6 +55,7 @@ from raft.messages import (
 )
 from raft.progress import FollowerProgress
 from raft.settings import Settings
+from raft.slow_disk import SlowDiskDetector
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry, SnapshotMeta
 
 _FAST_PRE_VOTE_ATTEMPTS = 3
@@ -135,6 +136,7 @@ class Core:
         self.term_start = 0
         """Index of the leader's own no-op."""
         self._match_dirty = False
+        self._slow_disk = SlowDiskDetector()
         self._uncommitted: deque[tuple[int, int]] = deque()
         self.uncommitted_bytes = 0
         self._heartbeat_at = inf
@@ -339,6 +341,10 @@ class Core:
             self._request_id += 1
             self._forwarded[self._request_id] = context
             self._send(self.leader_id, ReadRequest(self.term, self._request_id))
+
+    def resign(self, now: float) -> None:
+        """Become a follower, as a leader does that has lost its majority."""
+        self._become_follower(now, self.term, None)
 
     def transfer(self, now: float, target: str | None) -> str:
         """Start a leadership transfer to `target` or the most up-to-date voter, and return the chosen id.

@@ -26,6 +26,7 @@ from raft import membership
 from raft.core import Core
 from raft.effects import (
     ConfigChanged,
+    DiskSlow,
     Effect,
     Output,
     ReadReady,
@@ -362,6 +363,22 @@ class Raft:
         On return, every command that any member acknowledged before the call is applied locally. This also works on
         followers. Raises `Unavailable` if no leader confirms the read in time, `Overloaded` or `Stopped`.
         """
+        return await self._await_read_round(is_check=False)
+
+    async def confirm_leadership(self) -> None:
+        """Wait until a majority has confirmed, after this call, that this member is the leader.
+
+        Unlike `read_barrier`, this does not wait for entries to be applied, and so not for this member's disk. Raises
+        `NotLeader`, or the errors of `read_barrier`.
+        """
+        term = self._core.term
+        if self._core.role is Role.LEADER:
+            await self._await_read_round(is_check=True)
+        # A member that has lost the leadership meanwhile gets its confirmation from the new leader.
+        if self._core.role is not Role.LEADER or self._core.term != term:
+            raise self._not_leader()
+
+    async def _await_read_round(self, *, is_check: bool) -> int:
         self._raise_if_stopped()
         if self._reads_count >= self._settings.reads_max:
             raise self._overloaded("reads_max", self._settings.reads_max)
@@ -371,7 +388,7 @@ class Raft:
             async with asyncio.timeout(timeout_s):
                 while True:
                     future: asyncio.Future[int | None] = self._loop.create_future()
-                    self._readers.new.append(future)
+                    (self._readers.new_checks if is_check else self._readers.new).append(future)
                     self._schedule_pump()
                     index = await future
                     if index is not None:
@@ -490,6 +507,12 @@ class Raft:
             await self._wait_leader_change()
         raise Unavailable(f"{chosen} did not take over leadership in time; {self.node_id} remains the leader")
 
+    def resign(self) -> None:
+        """Give up the leadership, if this member has it. An election follows, which this member may win again."""
+        if self.is_leader:
+            self._core.resign(self._loop.time())
+        self._schedule_pump()
+
     # -- incoming events -------------------------------------------------------------------------------------
 
     def _on_frame(self, sender: str, frame: bytes) -> None:
@@ -579,7 +602,7 @@ class Raft:
         if not self._is_running():
             return
         try:
-            if self._readers.new:
+            if self._readers.new or self._readers.new_checks:
                 self._core.read(self._readers.start_batch())
             if self._proposals.queue and not self._syncing:
                 self._append_queued_commands()
@@ -731,6 +754,8 @@ class Raft:
         elif isinstance(effect, ConfigChanged):
             self._set_members(effect.config)
             log.info("members changed", extra={"event": "raft.members_changed", "log_index": effect.index})
+            self._emit(effect)
+        elif isinstance(effect, DiskSlow):
             self._emit(effect)
         elif isinstance(effect, ReadSnapshot):
             self._snapshot_manager.read(effect)

@@ -60,8 +60,15 @@ class ConfigChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class DiskSlow:
+    """Reports that this leader's disk stays slow, so it should transfer leadership to one of the `healthy` voters."""
+
+    healthy: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ReadReady:
-    """Reads may be served once entries up to `index` are applied."""
+    """A majority has confirmed the leader. Reads may be served once entries up to `index` are applied."""
 
     contexts: tuple[int, ...]
     index: int
@@ -109,7 +116,14 @@ class InstallSnapshot:
 
 
 Effect = (
-    RoleChanged | ConfigChanged | ReadReady | ReadRefused | ReadSnapshot | ReceiveSnapshot | InstallSnapshot
+    RoleChanged
+    | ConfigChanged
+    | DiskSlow
+    | ReadReady
+    | ReadRefused
+    | ReadSnapshot
+    | ReceiveSnapshot
+    | InstallSnapshot
 )
 
 

@@ -9,6 +9,7 @@ from raft import wan
 from raft.effects import ReadRefused, Role, RoleChanged, WriteTermVote
 from raft.messages import PreVoteReply, PreVoteRequest, TimeoutNow, VoteReply, VoteRequest
 from raft.quorum import has_quorum
+from raft.slow_disk import SlowDiskDetector
 from raft.storage_api import KIND_NOOP, Entry
 
 if TYPE_CHECKING:
@@ -234,6 +235,7 @@ def become_leader(core: Core, now: float) -> None:
     core._round = 0
     core.progress = {}
     core._track_members(now)
+    core._slow_disk = SlowDiskDetector()
     core._heartbeat_at = now
     core.term_start = core.log.last_index + 1
     core._effects.append(RoleChanged(core.role, core.term, core.node_id))

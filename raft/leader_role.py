@@ -148,7 +148,7 @@ def heartbeat(core: Core, peer: str, progress: FollowerProgress, *, is_due: bool
 
 
 def tick_leader(core: Core, now: float) -> None:
-    """Handle the leader's timers: heartbeats, check-quorum and the leadership transfer timeout."""
+    """Handle the leader's timers: heartbeats, check-quorum, slow disks and the leadership transfer timeout."""
     settings = core._settings
     if now >= core._transfer_deadline:
         core.transfer_target = None
@@ -181,6 +181,8 @@ def tick_leader(core: Core, now: float) -> None:
     if not has_quorum([*heard, core.node_id], core.log.config.voters):
         core._become_follower(now, core.term, None)
         return
+    if (slow := core._slow_disk.on_heartbeat(core, now)) is not None:
+        core._effects.append(slow)
     for peer, progress in core.progress.items():
         core._heartbeat(peer, progress, is_due=True)
         if progress.mode is ReplicationMode.SNAPSHOT:
@@ -206,6 +208,7 @@ def _can_go_idle(core: Core) -> bool:
     return (
         core._quiet_beats > settings.rest_after_beats
         and core.transfer_target is None
+        and core.synced_index == core.log.last_index
         and all(
             progress.match == core.log.last_index and progress.rest_s >= settings.rest_interval_s
             for progress in core.progress.values()

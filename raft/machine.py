@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raft.effects import ConfigChanged, Role, RoleChanged
+from raft.effects import ConfigChanged, DiskSlow, Role, RoleChanged
 
 
 class StateMachine(Protocol):
@@ -80,7 +80,7 @@ class NodeStopped:
     error: BaseException
 
 
-Event = RoleChanged | ConfigChanged | LeaderReady | NodeStopped
+Event = RoleChanged | ConfigChanged | DiskSlow | LeaderReady | NodeStopped
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,7 @@
-"""Tracks the callers that wait for a read barrier. The ReadIndex protocol itself is in `reads.py`."""
+"""Tracks the callers that wait for a read barrier or a leadership check.
+
+The ReadIndex protocol itself is in `reads.py`.
+"""
 
 from __future__ import annotations
 
@@ -16,29 +19,34 @@ class PendingReads:
     def __init__(self) -> None:
         self.new: list[ReadFuture] = []
         """Readers that wait for the next batch."""
-        self._requested: dict[int, list[ReadFuture]] = {}
+        self.new_checks: list[ReadFuture] = []
+        """Leadership checks that wait for the next batch. They read nothing, so they do not wait for `applied`."""
+        self._requested: dict[int, tuple[list[ReadFuture], list[ReadFuture]]] = {}
+        """The (readers, leadership checks) of each unconfirmed batch."""
         self._context = 0
         self._confirmed: list[tuple[int, int, list[ReadFuture]]] = []
         """Heap of (index to be applied first, context, readers)."""
 
     def start_batch(self) -> int:
         """Move all new readers into a batch, and return its context for `Core.read`."""
-        readers, self.new = self.new, []
         self._context += 1
-        self._requested[self._context] = readers
+        self._requested[self._context] = (self.new, self.new_checks)
+        self.new, self.new_checks = [], []
         return self._context
 
     def confirmed(self, contexts: Iterable[int], index: int) -> None:
         """Record that these batches may read as soon as `index` is applied."""
         for context in contexts:
-            readers = self._requested.pop(context, None)
-            if readers is not None:
+            readers, checks = self._requested.pop(context, ([], []))
+            _resolve(checks, index)
+            if readers:
                 heappush(self._confirmed, (index, context, readers))
 
     def refused(self, contexts: Iterable[int]) -> None:
         """Tell these batches to retry, because no leader confirmed them."""
         for context in contexts:
-            _resolve(self._requested.pop(context, ()), None)
+            for futures in self._requested.pop(context, ()):
+                _resolve(futures, None)
 
     def applied(self, index: int) -> None:
         """Resolve the confirmed readers whose read index is at most `index`."""
@@ -47,12 +55,12 @@ class PendingReads:
 
     def take_all(self) -> list[ReadFuture]:
         """Remove and return all waiting readers. The caller must resolve them."""
-        readers = self.new
+        readers = self.new + self.new_checks
         for _, _, confirmed in self._confirmed:
             readers.extend(confirmed)
-        for requested in self._requested.values():
-            readers.extend(requested)
-        self.new = []
+        for requested, checks in self._requested.values():
+            readers += requested + checks
+        self.new, self.new_checks = [], []
         self._confirmed.clear()
         self._requested.clear()
         return readers

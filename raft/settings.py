@@ -88,6 +88,9 @@ class Settings:
     """Time without progress in a snapshot transfer after which the leader asks the follower where to resume."""
     transfer_timeout_s: float = 1.0
     """Time limit for a leadership transfer. The leader then abandons the transfer and accepts proposals again."""
+    slow_disk_s: float = 3.0
+    """Time that the leader's disk must stall before leadership moves to a voter with a healthy disk. A disk that is
+    only slow takes longer."""
     learner_lag_entries_max: int = 1000
     """Maximum entries that a learner may lag behind the leader and still be promoted to voter."""
 

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from node.beat import until_beat
@@ -65,6 +65,7 @@ class MembershipController:
         self._memory = AutopilotMemory()
         self._wake = asyncio.Event()
         self._is_poked = False
+        self._healthy_disks: asyncio.Queue[Collection[str]] = asyncio.Queue(1)
         self._successors: list[str] = []  # from the last check, while the disk is full
         self._full_since: float | None = None
         self._stepped_down_at = float("-inf")
@@ -110,10 +111,25 @@ class MembershipController:
         """Return the autopilot's memory updated with a fresh observation, without storing it."""
         return observe(self._observer.cluster_now(), self._memory, self._clock(), self._settings.autopilot)
 
-    async def step_down(self, timeout_s: float) -> bool:
-        """Transfer leadership to a working voter before shutdown, and return whether this node no longer leads.
+    def on_slow_disk(self, healthy: Collection[str]) -> None:
+        """Request a leadership transfer to one of the `healthy` voters. Raft repeats this while the disk is slow."""
+        with contextlib.suppress(asyncio.QueueFull):
+            self._healthy_disks.put_nowait(healthy)
 
-        This never raises, because the shutdown continues either way.
+    async def _step_down_when_slow(self) -> None:
+        """Carry out the requests of `on_slow_disk`. The regular checks cannot, because they wait for the log."""
+        while True:
+            healthy = await self._healthy_disks.get()
+            if await self.step_down(self._settings.action_timeout_s, among=healthy):
+                log.warning(
+                    "this node's disk is slow; leadership was transferred to a voter with a healthy disk",
+                    extra={"event": "cluster.slow_disk"},
+                )
+
+    async def step_down(self, timeout_s: float, *, among: Collection[str] | None = None) -> bool:
+        """Transfer leadership to a working voter, and return whether this node no longer leads.
+
+        `among` limits the choice of voters. This never raises, because a shutdown continues either way.
         """
         deadline = self._clock() + timeout_s
         tried: set[str] = set()
@@ -121,7 +137,7 @@ class MembershipController:
             successors = [
                 successor
                 for successor in self._observer.successors(self.observe_now())
-                if successor not in tried
+                if successor not in tried and (among is None or successor in among)
             ]
             left_s = deadline - self._clock()
             if not successors or left_s <= 0:
@@ -143,6 +159,11 @@ class MembershipController:
 
     async def run(self) -> None:
         """Check every `interval_s`, or less often when idle, and act while this node leads. Runs until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._step_down_when_slow(), name="cluster-slow-disk")
+            await self._check_repeatedly()
+
+    async def _check_repeatedly(self) -> None:
         while True:
             self._is_poked = False
             if self.leads():

@@ -27,12 +27,12 @@ def main() -> int:
     parser.add_argument("--crash", choices=("none", "kill", "power"))
     parser.add_argument("--faults-s", type=float)
     parser.add_argument("--snapshots", action=argparse.BooleanOptionalAction)
-    for name in ("members", "store", "storm"):
+    for name in ("members", "store", "storm", "stalls"):
         parser.add_argument(f"--{name}", action=argparse.BooleanOptionalAction)
     options = parser.parse_args()
     fixed: dict[str, Any] = {
         name: getattr(options, name)
-        for name in ("voters", "net", "crash", "snapshots", "members", "store", "storm", "faults_s")
+        for name in ("voters", "net", "crash", "snapshots", "members", "store", "storm", "stalls", "faults_s")
         if getattr(options, name) is not None
     }
     if options.seed is not None and fixed:

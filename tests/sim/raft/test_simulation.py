@@ -49,6 +49,12 @@ def test_each_group_size_survives_crashes(voters: int, storm: bool) -> None:
     assert reads > 20, "the runs did too little to say anything"
 
 
+def test_every_guarantee_holds_while_leaders_with_stalled_disks_are_confirmed_and_replaced() -> None:
+    outcomes = [run(plan_for(seed, stalls=True)) for seed in range(60)]
+    assert sum(outcome.slow_disk_transfers for outcome in outcomes) > 5
+    assert sum(outcome.confirmations_during_stalls for outcome in outcomes) > 20
+
+
 def test_without_faults_nothing_is_refused_for_long_and_nobody_is_deposed() -> None:
     outcome = run(Plan(seed=1, net="tcp", crash="none", snapshots=True, faults_s=0.9))
     assert outcome.terms <= 3

@@ -6,6 +6,7 @@ ended). The seed determines the whole run: nothing depends on wall time or on th
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import random
 from collections import deque
@@ -19,6 +20,7 @@ import msgspec
 from raft.core import Core
 from raft.effects import (
     ConfigChanged,
+    DiskSlow,
     InstallSnapshot,
     ReadReady,
     ReadRefused,
@@ -67,13 +69,15 @@ class Plan:
     """If true, the state machine has its own durable store, which lags behind the log."""
     storm: bool = False
     """If true, the run has slow disks, coarse clocks and frequent crashes, including just after commits."""
+    stalls: bool = False
+    """If true, single disks stall for seconds, most often the leader's."""
     faults_s: float = 8.0
     calm_s: float = 15.0
 
     def command(self) -> str:
         """Return the command line that reproduces this run."""
         parts = [f"--seed {self.seed} --voters {self.voters} --net {self.net} --crash {self.crash}"]
-        parts += [f"--{name}" for name in ("members", "store", "storm") if getattr(self, name)]
+        parts += [f"--{name}" for name in ("members", "store", "storm", "stalls") if getattr(self, name)]
         if not self.snapshots:
             parts.append("--no-snapshots")
         if self.faults_s != Plan.faults_s:
@@ -91,6 +95,8 @@ class Outcome:
     crashes: int = 0
     snapshots_installed: int = 0
     config_changes: int = 0
+    slow_disk_transfers: int = 0
+    confirmations_during_stalls: int = 0
     events: int = 0
     trace: int = 0
     """A checksum of the run, which is the same for equal plans."""
@@ -105,6 +111,8 @@ class _Write:
 @dataclass
 class _Read:
     floor: int
+    newest_term: int
+    """The highest term that had a leader when the read started."""
 
 
 class Node:
@@ -119,6 +127,7 @@ class Node:
         self.up = False
         self.life = 0
         self.paused_until = 0.0
+        self.stalled_until = 0.0
         self.sync_fails = False
         self.rng = random.Random(f"{world.plan.seed}/{name}")
 
@@ -249,8 +258,9 @@ class Node:
         return True
 
     def read(self) -> None:
+        checker = self.world.checker
         self.context += 1
-        self.reads[self.context] = _Read(self.world.checker.completed_max)
+        self.reads[self.context] = _Read(checker.completed_max, max(checker.leaders, default=0))
         self.core.read(self.context)
         self.pump_soon()
 
@@ -292,6 +302,9 @@ class Node:
 
     def _synced(self, life: int, seq: int, upto: int) -> None:
         if not self.up or life != self.life:
+            return
+        if self.stalled_until > self.world.now:
+            self.world.at(self.stalled_until, self._synced, life, seq, upto)
             return
         if self.sync_fails:
             # The node stops with an error; the pages it could not write may be gone.
@@ -398,11 +411,18 @@ class Node:
             for context in effect.contexts:
                 read = self.reads.pop(context, None)
                 if read is not None:
+                    self._confirmed(read, effect.index)
                     self.ready.append((effect.index, context, read))
             self._finish_reads()
         elif isinstance(effect, ReadRefused):
             for context in effect.contexts:
                 self.reads.pop(context, None)
+        elif isinstance(effect, DiskSlow):
+            with contextlib.suppress(NotLeader, MembershipRefused):
+                self.core.transfer(world.now, effect.healthy[0])
+                world.outcome.slow_disk_transfers += 1
+                world.at(world.now, self._pump_late, self.life)
+                self.dirty = True
         elif isinstance(effect, ReadSnapshot):
             world.at(world.now + self.rng.uniform(0.0001, 0.01), self._read_snapshot, self.life, effect)
         elif isinstance(effect, ReceiveSnapshot):
@@ -412,6 +432,17 @@ class Node:
             world.at(world.now + self.rng.uniform(0.001, 0.05), self._finish_snapshot, self.life, effect)
         else:
             assert isinstance(effect, ConfigChanged)
+
+    def _confirmed(self, read: _Read, index: int) -> None:
+        """Check the promise of `Raft.confirm_leadership`, which does not wait until `index` is applied."""
+        core = self.core
+        if core.role is Role.LEADER:
+            if core.term < read.newest_term:
+                raise Violation(
+                    f"Confirmation: {self.name} is confirmed in term {core.term} after term {read.newest_term} began"
+                )
+            is_stalled = self.stalled_until > self.world.now and core.synced_index < index
+            self.world.outcome.confirmations_during_stalls += is_stalled
 
     def _read_snapshot(self, life: int, effect: ReadSnapshot) -> None:
         if not self.up or life != self.life:
@@ -550,6 +581,7 @@ class World:
             # A narrow timeout range causes split votes, so several candidates share a term.
             election_timeout_max_s=0.9 if plan.storm else self.rng.choice((0.54, 0.9, 0.9)),
             learner_lag_entries_max=5,
+            slow_disk_s=0.5 if plan.stalls else 3.0,
         )
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._sequence = 0
@@ -800,6 +832,15 @@ class World:
         pause = rng.uniform(0.02, 0.35) if plan.storm else rng.uniform(0.05, 0.9)
         self.at(self.now + pause, self.fault)
 
+    def stall(self) -> None:
+        """Stall one disk, and schedule the next stall."""
+        if self.calm:
+            return
+        leader, rng = self.leader(), self.rng
+        node = leader if leader is not None and rng.random() < 0.8 else rng.choice(list(self.nodes.values()))
+        node.stalled_until = self.now + rng.uniform(0.2, 3.0)
+        self.at(self.now + rng.uniform(0.5, 3.0), self.stall)
+
     def _strand(self, leader: Node) -> None:
         """Partition a leader from all peers, or all but one, while it still accepts commands. Heal it later."""
         rng = self.rng
@@ -834,6 +875,8 @@ class World:
         self.at(0.7, self.housekeeping)
         if self.plan.members:
             self.at(1.0, self.membership)
+        if self.plan.stalls:
+            self.at(1.5, self.stall)
         self.at(1.0, self.fault)
         self.run_until(self.plan.faults_s)
         self.calm = True

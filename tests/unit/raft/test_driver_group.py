@@ -6,13 +6,14 @@ import asyncio
 import errno
 import re
 import shutil
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from raft import ConfigChanged, MemoryNetwork, Raft, Role, RoleChanged, Settings
+from raft import ConfigChanged, DiskSlow, MemoryNetwork, Raft, Role, RoleChanged, Settings
 from raft.errors import (
     JournalDamaged,
     MembershipRefused,
@@ -32,7 +33,11 @@ from tests.transcripts import transcribed
 from tests.waiting import until
 
 FAST = Settings(
-    election_timeout_min_s=0.15, election_timeout_max_s=0.3, heartbeat_interval_s=0.03, read_timeout_s=1.0
+    election_timeout_min_s=0.15,
+    election_timeout_max_s=0.3,
+    heartbeat_interval_s=0.03,
+    read_timeout_s=1.0,
+    slow_disk_s=0.3,
 )
 
 
@@ -179,6 +184,52 @@ async def test_leadership_moves_on_request(group: Group) -> None:
     assert await leader.transfer_leadership(target.node_id) == target.node_id
     await until(lambda: target.is_leader)
     assert any(isinstance(e, RoleChanged) and e.role is Role.LEADER for e in group.events[target.node_id])
+
+
+async def test_only_a_leader_that_reaches_a_majority_is_confirmed(group: Group) -> None:
+    leader, (one, other) = await group.leader(), await group.followers()
+    await leader.confirm_leadership()
+    with pytest.raises(NotLeader):
+        await one.confirm_leadership()
+    await one.close()
+    await other.close()
+    with pytest.raises((NotLeader, Unavailable)):
+        await leader.confirm_leadership()
+
+
+async def test_a_leader_that_is_replaced_while_it_waits_is_not_confirmed_by_its_successor(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader, (one, _) = await group.leader(), await group.followers()
+    await_read_round = leader._await_read_round
+
+    async def after_a_transfer(*, is_check: bool) -> int:
+        await leader.transfer_leadership(one.node_id)
+        return await await_read_round(is_check=is_check)
+
+    monkeypatch.setattr(leader, "_await_read_round", after_a_transfer)
+    with pytest.raises(NotLeader):
+        await leader.confirm_leadership()
+
+
+async def test_a_leader_with_a_stalled_disk_is_confirmed_and_can_transfer_leadership(group: Group) -> None:
+    leader = await group.leader()
+    recovered = threading.Event()
+    leader._journal_worker.submit(recovered.wait, lambda *_: None)
+    try:
+        proposal = leader.propose_nowait(b"stalled")
+        await until(lambda: leader.status().commit_index > leader.status().synced_index)
+        await leader.confirm_leadership()
+        assert not proposal.done()
+        [slow, *_] = await until(lambda: [e for e in group.events[leader.node_id] if isinstance(e, DiskSlow)])
+        assert set(slow.healthy) == set("abc") - {leader.node_id}
+        successor = group.rafts[await leader.transfer_leadership(slow.healthy[0])]
+        with pytest.raises(OutcomeUnknown):
+            await proposal
+        await successor.propose(b"after")
+    finally:
+        recovered.set()
+    await until(lambda: all(m.commands == [b"stalled", b"after"] for m in group.machines.values()))
 
 
 async def test_a_leadership_transfer_to_a_dead_voter_is_abandoned(group: Group) -> None:

@@ -19,6 +19,8 @@ log = logging.getLogger(__name__)
 class LeaseRenewer:
     """Records worker heartbeats, and acknowledges them in batches once a majority has confirmed the leadership.
 
+    Nothing here may wait for the log or a store. Otherwise, a stall of the leader's disk would expire every lease.
+
     `RemoteWorkers` supplies the callbacks and describes them.
     """
 
