@@ -143,6 +143,7 @@ nav: # An entry without a title uses the first heading of its page.
       - Monitor:
           - operations/monitoring.md
           - operations/runbooks.md
+          - operations/stopped-partition.md
           - operations/blocked-starts.md
           - operations/resource-usage.md
       - Regions:

@@ -1,4 +1,4 @@
-"""Offline operations on a stopped member's log: inspection, quorum recovery, and bootstrap from a snapshot.
+"""Offline operations on a stopped member's log: inspection, repair, quorum recovery, and bootstrap from a snapshot.
 
 Read `OfflineLog` first. The operations block, hold the directory lock, and leave a log that `Raft.open` can open
 normally. Fencing off the former members is handled elsewhere (ADR 0010).
@@ -6,8 +6,10 @@ normally. Fencing off the former members is handled elsewhere (ADR 0010).
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Iterable, Sequence
+import shutil
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -29,6 +31,7 @@ from raft.snapshots import FileSnapshotStore
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry
 
 _READ_BYTES = 4 << 20  # batch size for reading the log
+_SWAP_REASON = "the replacement of a log entry was interrupted; run the same command again"
 
 
 class LogUnsuitable(RaftError):
@@ -61,12 +64,16 @@ class OfflineLog:
         `StorageFailed`.
         """
         directory = self._directory = Path(data_dir) / "raft"
-        if not (directory / "node_id").is_file() or not (directory / "journal").is_dir():
+        has_journal = (directory / "journal").is_dir() or _is_swapping(directory)
+        if not (directory / "node_id").is_file() or not has_journal:
             raise LogUnsuitable(
                 f"{data_dir} has no Raft log, so it is not the data directory of a voter (a worker has no log)"
             )
         self._lock = DirectoryLock(directory)
         try:
+            if _is_swapping(directory):
+                _swap_journal(directory)
+            shutil.rmtree(directory / "journal.new", ignore_errors=True)  # an unfinished copy
             self._node_id = load_or_create_node_id(directory, None)
             self._journal = FileJournal.open(directory / "journal")
             try:
@@ -109,18 +116,55 @@ class OfflineLog:
             config=config,
         )
 
-    def replay(self, machine: StateMachine) -> None:
-        """Apply the whole log to `machine`, as starting a single-member group would.
+    def replay(self, machine: StateMachine, *, before: int | None = None) -> None:
+        """Apply the whole log, or the entries below `before`, to `machine`, as starting a single-member group would.
 
         The snapshot is restored first if it is newer than the machine's state. Entries that may not be committed are
         applied too.
         """
         index = restore_state_machine(self._journal, self._snapshots, machine)
-        while index < self._journal.last_index:
-            for entry in self._journal.entries(index + 1, self._journal.last_index, _READ_BYTES):
-                commands = decode_commands(entry.payload) if entry.kind == KIND_COMMANDS else []
-                machine.apply(entry.index, entry.term, commands)
-                index = entry.index
+        for entry in self._entries(index + 1):
+            if before is not None and entry.index >= before:
+                return
+            machine.apply(entry.index, entry.term, _commands_of(entry))
+
+    def _entries(self, first: int) -> Iterator[Entry]:
+        while first <= self._journal.last_index:
+            entries = self._journal.entries(first, self._journal.last_index, _READ_BYTES)
+            yield from entries
+            first = entries[-1].index + 1
+
+    def read(self, index: int) -> tuple[int, list[bytes]]:
+        """Return the term and the commands of an entry that the log has."""
+        entry = self._journal.entries(index, index, 1)[0]
+        return entry.term, _commands_of(entry)
+
+    def replace_commands(self, index: int, commands: Sequence[bytes]) -> None:
+        """Durably replace the commands of an entry. Its index and term, and all other entries, stay the same.
+
+        Raft cannot detect the change, so this is safe only if no member can ever apply the original entry. The log is
+        copied, because a crash between truncating and appending would lose acknowledged entries.
+        """
+        old, directory = self._journal, self._directory
+        try:
+            with contextlib.closing(FileJournal.open(directory / "journal.new")) as new:
+                new.set_term_vote(old.term, old.voted_for)
+                new.reset(old.base_index, old.base_term)
+                unsynced = 0
+                for entry in self._entries(old.base_index + 1):
+                    payload = encode_commands(commands) if entry.index == index else entry.payload
+                    new.append([Entry(entry.index, entry.term, entry.kind, payload)])
+                    if (unsynced := unsynced + len(payload)) >= _READ_BYTES:
+                        unsynced = 0
+                        new.sync()
+                new.sync()
+        except BaseException:
+            shutil.rmtree(directory / "journal.new", ignore_errors=True)
+            raise
+        old.close()
+        mark_incomplete(directory.parent, _SWAP_REASON)
+        _swap_journal(directory)
+        self._journal = FileJournal.open(directory / "journal")
 
     def check_can_force_single_member(self, *, as_node: str = "") -> None:
         """Raise `LogUnsuitable` if `force_single_member` would reject this log."""
@@ -170,6 +214,25 @@ class OfflineLog:
             write_durably(self._directory / "node_id", node_id)
             self._node_id = node_id
         return self.status()
+
+
+def _commands_of(entry: Entry) -> list[bytes]:
+    return decode_commands(entry.payload) if entry.kind == KIND_COMMANDS else []
+
+
+def _is_swapping(directory: Path) -> bool:
+    marker = directory / INCOMPLETE_MARKER
+    return marker.is_file() and marker.read_bytes().strip() == _SWAP_REASON.encode()
+
+
+def _swap_journal(directory: Path) -> None:
+    """Put the complete `journal.new` in place of the journal. This can be repeated after a crash at any point."""
+    if (directory / "journal.new").exists():
+        if (directory / "journal").exists():
+            shutil.rmtree(directory / "journal")
+        os.rename(directory / "journal.new", directory / "journal")
+    _sync_directory(directory)
+    mark_complete(directory.parent)
 
 
 def mark_incomplete(data_dir: str | Path, reason: str) -> None:

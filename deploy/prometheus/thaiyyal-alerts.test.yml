@@ -453,3 +453,26 @@ tests:
             exp_annotations:
               summary: "thaiyyal: partition eu has no leader, so it cannot accept executions or dispatch tasks"
               runbook: docs/operations/runbooks.md#thaiyyalnoleader
+
+  - name: a service fails once, and a partition stays stopped
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_service_failing{job="thaiyyal",instance="a",service="triggers"}', values: '1 0x30'}
+      - {series: 'thaiyyal_service_failing{job="thaiyyal",instance="a",service="partition"}', values: '1x30'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: ThaiyyalPartitionStopped}
+      - eval_time: 5m
+        alertname: ThaiyyalPartitionStopped
+        exp_alerts:
+          - exp_labels: {job: thaiyyal, instance: a, service: partition, severity: page}
+            exp_annotations:
+              summary: "a: partition default has stopped"
+              runbook: docs/operations/runbooks.md#thaiyyalpartitionstopped
+      - eval_time: 5m
+        alertname: ThaiyyalServiceFails
+        exp_alerts:
+          - exp_labels: {job: thaiyyal, instance: a, service: triggers, severity: ticket}
+            exp_annotations:
+              summary: "a: the service triggers has failed with an internal error"
+              runbook: docs/operations/runbooks.md#thaiyyalservicefails
+      - {eval_time: 20m, alertname: ThaiyyalServiceFails}

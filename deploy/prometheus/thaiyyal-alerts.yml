@@ -130,6 +130,19 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: p99 commit latency is {{ $value | humanizeDuration }}"
           runbook: docs/operations/runbooks.md#thaiyyalcommitsslow
+      - alert: ThaiyyalPartitionStopped
+        expr: thaiyyal_service_failing{service="partition"} == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.instance }}: partition {{ or $labels.partition "default" }} has stopped'
+          runbook: docs/operations/runbooks.md#thaiyyalpartitionstopped
+      - alert: ThaiyyalServiceFails
+        expr: max_over_time(thaiyyal_service_failing{service!="partition"}[15m]) == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }}: the service {{ $labels.service }} has failed with an internal error"
+          runbook: docs/operations/runbooks.md#thaiyyalservicefails
       - alert: ThaiyyalLoopLags
         expr: thaiyyal:loop_lag_seconds:p99 > 0.2
         for: 5m

@@ -565,7 +565,10 @@ def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
         "a request failed with an internal error",
         extra={"event": "api.fault", "request_id": request_id, "route": route and route.path},
     )
-    fault = ApiError("internal", "an unexpected error occurred; the node logged it under this request id")
+    effect = "" if route is None or is_read_only_route(route) else ", and the request may have taken effect"
+    fault = ApiError(
+        "internal", f"an unexpected error occurred{effect}; the node logged it under this request id"
+    )
     return error_reply(fault, request_id)
 
 

@@ -34,6 +34,7 @@ from node.identity.manager import IdentityManager
 from node.language.steps.base import StepType
 from node.peers import Mesh, PeerRpc
 from node.sites import Site
+from node.supervisor import Supervisor
 from node.worker.agent import WorkerAgent
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.hosts.manager import HostManager
@@ -79,6 +80,7 @@ class NodeContext:
     watch: LeaderWatch
     mesh: Mesh
     discovery: PeerDiscovery
+    supervisor: Supervisor  # of the whole node
     autopilot: AutopilotSettings
     start_counter: StartCounter | None
     log: Callable[[], Raft | None]  # None until it is open, and on a worker
@@ -138,6 +140,11 @@ class BackgroundService:
     def __init__(self, node: NodeContext) -> None:
         self._node = node
 
+    @property
+    def feature_name(self) -> str:
+        """The name under which operators see the service's failures, such as `access.tokens`."""
+        return type(self).__module__.removeprefix("node.features.").removesuffix(".background")
+
     @classmethod
     def of(cls, node: NodeContext) -> Self:
         """Create the service, before the node accepts connections. Override this if `__init__` has other arguments."""
@@ -149,7 +156,10 @@ class BackgroundService:
         return []
 
     async def run(self) -> None:
-        """Run until cancelled. If this returns or raises, the node stops."""
+        """Run until cancelled. If this returns or raises, the supervisor calls it again, with backoff.
+
+        A service that works on many items catches the exception of one, logs it, and calls `report_fault`.
+        """
         await asyncio.Event().wait()
 
     async def prepare_stop(self) -> None:

@@ -29,6 +29,8 @@ class LeaderWatch:
         """Whether this node has a replica with recent tokens, rules and grants. See access_freshness.py."""
         self.leaderless_s: Callable[[], float] = lambda: 0.0
         """The time since a leader last acknowledged a heartbeat of this node."""
+        self.stopped = ""
+        """Why this node's replica has stopped at a log entry that it cannot apply, or "" while it runs."""
         self._changed = asyncio.Event()
         self._listeners: list[OnChange] = []
 
@@ -59,6 +61,7 @@ class LeaderWatch:
                 return self.leader_id
         except TimeoutError:
             raise Unavailable(
-                f"{self._group} has had no leader for {timeout_s:g} s, because a majority of its voters cannot "
+                self.stopped
+                or f"{self._group} has had no leader for {timeout_s:g} s, because a majority of its voters cannot "
                 "reach each other; the request was not accepted"
             ) from None

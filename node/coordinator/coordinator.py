@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +27,7 @@ from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.operations.approver_checks import ApproverChecks
 from node.coordinator.leader.operations.child_continuation import ChildContinuation
 from node.coordinator.leader.operations.handler import OperationHandler
+from node.coordinator.leader.operations.late_results import LateResults
 from node.coordinator.leader.operations.replacement_checks import ReplacementChecks
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.operations.signal_steps import SignalSteps
@@ -52,7 +53,8 @@ from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.execution_duration import duration_s
 from node.feature_levels import LEVEL_0_24
 from node.identity.chain_signatures import ChainSigner
-from raft.driver import LeaderReady
+from node.supervisor import Service
+from raft.driver import LeaderReady, NodeStopped
 
 
 class Coordinator:
@@ -238,6 +240,7 @@ class Coordinator:
             starts=self.starts,
             replacements=self.replacements,
         )
+        leader.late_outcomes = LateResults(leader.proposer, self.commands, self.executions, self.operations)
         self._child_continuation = ChildContinuation(
             replica=self.replica,
             settings=self.settings,
@@ -305,9 +308,7 @@ class Coordinator:
                 self._loop.call_soon(self._start_leading)
             return
         role = getattr(event, "role", None)
-        if role is None:
-            return
-        if role.value != "leader":
+        if isinstance(event, NodeStopped) or (role is not None and role.value != "leader"):
             self._leader_ready = False
             self._loop.call_soon(self._stop_leading)
 
@@ -336,13 +337,18 @@ class Coordinator:
             self._next_applied = asyncio.Event()
         return self._next_applied
 
-    async def serve(self) -> None:
-        """Run flushes, cleanup and self-checks until cancelled. An error here stops the node."""
+    async def serve(
+        self, supervise: Callable[[str, Service], Coroutine[Any, Any, object]] = lambda name, run: run()
+    ) -> None:
+        """Run the flushes until cancelled, and the cleanup and self-checks under `supervise`.
+
+        Raises the error of a flush, which stops the partition.
+        """
         async with asyncio.TaskGroup() as background:
             background.create_task(self.replica.run_flushes(), name="coordinator.flushes")
-            background.create_task(self.sweeper.run(), name="coordinator.sweep")
-            if self.history_transfer.copier is not None:
-                background.create_task(self.history_transfer.copier.run(), name="coordinator.history_copy")
+            background.create_task(supervise("sweeper", self.sweeper.run), name="coordinator.sweep")
+            if (copier := self.history_transfer.copier) is not None:
+                background.create_task(supervise("history copy", copier.run), name="coordinator.history_copy")
 
     async def close(self) -> None:
         """Release all resources. Call this after closing Raft and ending `serve()`. Unflushed changes are
@@ -393,7 +399,10 @@ class Coordinator:
     # ---- Applied batches -----------------------------------------------------------------------------------
 
     def _on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
-        self.leader.on_applied(batch, fx)
+        try:
+            self.leader.on_applied(batch, fx)
+        except Exception as error:  # The waiting clients below must still be answered.
+            self.replica.on_listener_fault(error)
         if self.leader.proposer.loop_share.is_shared and (batch.callers or fx.finished):
             self.leader.proposer.loop_share.mark_active()
         if fx.ended_children and self.leader.leadership.is_leading:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sqlite3
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -21,17 +22,40 @@ from node.coordinator.clock import ClusterClock
 from node.coordinator.run.apply import apply
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Batch, BatchPart
-from node.coordinator.state.effects import Effects
-from node.coordinator.state.feature_levels import CommandUnknown, check_level_supported
+from node.coordinator.state.effects import Effects, no_effects
+from node.coordinator.state.feature_levels import CommandUnknown, LevelUnknown, check_level_supported
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.store.copies import StoreCopy, begin_copy
+from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
-from node.errors import Unavailable
+from node.errors import ThaiyyalError, Unavailable
 
 OnApplied = Callable[[Batch[Any], Effects], None]
 
 _POLL_INTERVAL_S: Final = 0.005
 _IMPORTED_PAGES_MAX: Final = 8  # of about 1 MB each, before a flush starts early
+
+
+class ApplyFailed(ThaiyyalError):
+    """A committed entry raised an unexpected exception, which is the `__cause__`. The state is then unusable.
+
+    `batches` has the entry's batches up to the failed one, with None for a part that completes no batch. `position`
+    counts the commands of all of them, and is None if the exception came after the last command.
+    """
+
+    def __init__(self, index: int, batches: list[Batch[Any] | None], done: int, error: Exception) -> None:
+        """Create the error. `done` is the number of commands in the last batch that were applied."""
+        *earlier, failed = [batch.commands if batch is not None else [] for batch in batches]
+        first = sum(map(len, earlier))
+        self.index, self.batches = index, batches
+        self.position = first + done if done < len(failed) else None
+        if self.position is not None:
+            what = f"command {self.position} ({type(failed[done]).__name__})"
+        else:
+            kinds = ", ".join(sorted({type(command).__name__ for command in failed}))
+            what = f"the work after commands {first} to {first + done - 1} ({kinds})"
+        # The exception's text may contain a tenant's data, so only the log has it.
+        super().__init__(f"{what} of log entry {index} raised {type(error).__name__}")
 
 
 class Replica:
@@ -70,6 +94,8 @@ class Replica:
         self.on_applied: OnApplied = _ignore
         self.watchers: list[Callable[[Effects], None]] = []
         """Further listeners, with which a move notices the changes to a tenant's history."""
+        self.on_listener_fault: Callable[[Exception], None] = _raise
+        """Receives an exception of `on_applied` or a watcher. Listeners change no state, so applying continues."""
         self.on_restored: Callable[[], None] = _ignore_restore
         """Called from another thread after a snapshot has replaced the state."""
         self.dropped_total = 0
@@ -77,17 +103,22 @@ class Replica:
     # ---- Raft's StateMachine -------------------------------------------------------------------------------
 
     def apply(self, index: int, term: int, commands: Sequence[bytes]) -> list[object]:
-        """Apply one entry. Returns the list of command results for each batch, or None for an incomplete one."""
+        """Apply one entry. Returns the list of command results for each batch, or None for an incomplete one.
+
+        Raises `ApplyFailed` for a bug. The entry is never skipped, because another replica may have applied it.
+        """
         if term != self._term:
             self._term = term
             self._parts = []  # These came from a former leader, whose client got an unknown outcome.
         results: list[object] = []
+        batches: list[Batch[Any] | None] = []
         self._is_consistent = False
         self._applying = index
         for data in commands:
             entry = self._decode(data, index)
             batch = entry if type(entry) is Batch else self._assemble(entry)  # type: ignore[arg-type]
-            results.append(self._apply(batch) if batch is not None else None)
+            batches += (batch,)
+            results.append(self._apply(batch, batches) if batch is not None else None)
         self.applied_index = index
         self._is_consistent = True
         if self._begin_wanted and not self._parts:
@@ -105,11 +136,34 @@ class Replica:
             self._vault_index = max(self._applying, self.applied_index) if has_any else 0
         return self._vault_index
 
-    def _apply(self, batch: Batch[Any]) -> list[object]:
-        fx = apply(self.state, batch)
-        if damage := self.state.executions.sleeping.damage:
-            raise damage
-        check_level_supported(self.state.level, self._settings.feature_level)
+    def _apply(self, batch: Batch[Any], batches: list[Batch[Any] | None]) -> list[object]:
+        fx = no_effects()
+        try:
+            apply(self.state, batch, fx=fx)
+            if damage := self.state.executions.sleeping.damage:
+                raise damage
+            check_level_supported(self.state.level, self._settings.feature_level)
+            self._store_effects(fx)
+        except LevelUnknown, StoreDamaged, sqlite3.Error:
+            raise
+        except Exception as error:
+            if damage := self.state.executions.sleeping.damage:
+                raise damage from None
+            raise ApplyFailed(self._applying, batches, len(fx.answers), error) from error
+        if self.follows_clock:
+            self._clock.not_before(self.state.now)
+        for watcher in self.watchers:
+            try:
+                watcher(fx)
+            except Exception as error:
+                self.on_listener_fault(error)
+        try:
+            self.on_applied(batch, fx)
+        except Exception as error:
+            self.on_listener_fault(error)
+        return fx.answers
+
+    def _store_effects(self, fx: Effects) -> None:
         self.dropped_total += fx.dropped
         self.feed.record(self._applying, fx)
         if fx.finished:
@@ -128,12 +182,6 @@ class Replica:
             self._flush_requested.set()
         if fx.homes and self._stores.hold_reads(self._applying):
             self._flush_requested.set()
-        for watcher in self.watchers:
-            watcher(fx)
-        if self.follows_clock:
-            self._clock.not_before(self.state.now)
-        self.on_applied(batch, fx)
-        return fx.answers
 
     def read_ahead(self, data: bytes) -> None:
         """Decode an entry that is about to be proposed, and cache it for `apply`. Raises if it cannot be decoded."""
@@ -289,6 +337,11 @@ class Replica:
 
 def _ignore(batch: Batch[Any], fx: Effects) -> None:
     """Do nothing. This is the listener while the log is being replayed."""
+
+
+def _raise(error: Exception) -> None:
+    """Raise the error. This is the default outside a node, where nothing could recover from it."""
+    raise error
 
 
 def _ignore_restore() -> None:

@@ -371,7 +371,8 @@ class PeerRpc:
             last = serialize_error(
                 request.id,
                 ThaiyyalError(
-                    f"{request.method} failed on node {self._mesh.node_id}; see its log for the reason"
+                    f"{request.method} failed on node {self._mesh.node_id}, and may have taken effect; see that "
+                    "node's log for the reason"
                 ),
             )
         await self._mesh.send_with_backpressure(peer, TrafficClass.API, encode(last))

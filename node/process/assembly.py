@@ -115,7 +115,7 @@ class NodeAssembly:
             self.api_endpoint = default.api_endpoint
         links = self.links
         calls, watch = links.calls, links.watch
-        self.voter = Voter(coordinator, links) if coordinator is not None else None
+        self.voter = Voter(coordinator, links, self.supervisor) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
         witnesses = self.voter.witnesses if self.voter is not None else frozenset
         if self.voter is None:
@@ -185,6 +185,7 @@ class NodeAssembly:
             watch=watch,
             mesh=links.mesh,
             discovery=links.neighbours,
+            supervisor=self.supervisor,
             autopilot=autopilot,
             start_counter=arrivals,
             log=self.voter.log_if_open if self.voter is not None else lambda: None,
@@ -330,7 +331,7 @@ class NodeAssembly:
             self.runners.agent.set_api_address(self.api_endpoint.external_address(links.address))
         if voter is not None:
             on_stage("reading the log")
-            journal = await voter.open_log(
+            await voter.open_log(
                 settings,
                 links.address,
                 is_founder=self.partition.founder == links.node_id if number else is_founding(self._root),
@@ -339,16 +340,17 @@ class NodeAssembly:
                 services=self.own_services.values(),
             )
             record_log_started(self._root, number)
-            lifecycle.run("log", journal.wait_stopped())
-            lifecycle.run("coordinator", voter.coordinator.serve())
-            lifecycle.run("access freshness", voter.access_freshness.run())
-        lifecycle.run("control", self.control.run())
+            lifecycle.run("log", voter.watch_log())
+            lifecycle.run("coordinator", voter.coordinator.serve(self.supervisor.run_service))
+            lifecycle.supervise("leader", voter.leader_faults.run)
+            lifecycle.supervise("access freshness", voter.access_freshness.run)
+        lifecycle.supervise("control", self.control.run)
         if self.trust is not None:
-            lifecycle.run("trust", self.trust.run())
-        lifecycle.run("payloads", self.payloads.run())
-        for name, service in self.own_services.items():
+            lifecycle.supervise("trust", self.trust.run)
+        lifecycle.supervise("payloads", self.payloads.run)
+        for service in self.own_services.values():
             if not (service.skip_on_witness and settings.cluster.site.is_witness):
-                lifecycle.run(name.replace("_", " "), service.run())
+                lifecycle.supervise(service.feature_name, service.run)
         on_stage("starting the runners")
         await self.runners.start()
         self.partitions.contexts[self.partition.name] = self.context
@@ -361,12 +363,18 @@ class NodeAssembly:
     def _take_lines(self, lines: list[LogLine]) -> None:
         log_to_logger(lines)
         for service in self.own_services.values():
-            service.on_step_logs(lines)
+            try:
+                service.on_step_logs(lines)
+            except Exception as error:
+                self.supervisor.record_fault(service.feature_name, error)
 
     def report_call(self, call: ReportedCall) -> None:
         """Notify the background services of a call that writes no command to the log."""
         for service in self.own_services.values():
-            service.on_audit_event(call)
+            try:
+                service.on_audit_event(call)
+            except Exception as error:
+                self.supervisor.record_fault(service.feature_name, error)
 
     def _join_refused(self, address: str, code: str) -> None:
         stranger = Caller("a node without a valid token", CLUSTER, "", "join_token", address)

@@ -15,7 +15,7 @@ from typing import Any
 from node.coordinator.state.feature_levels import LevelUnknown
 from node.process.failures import PeerFailed, is_deliberate_stop, remedy_for
 from node.site_file import SiteRefused
-from node.supervisor import Service, Supervisor
+from node.supervisor import FaultTrap, Service, Supervisor
 
 log = logging.getLogger(__name__)
 
@@ -78,24 +78,25 @@ class NodeLifecycle(AsyncExitStack):
             text = f"the {self._owner} is stopping, because its {names[task]} failed ({reason})"
             raise PeerFailed(text, remedy_for(error)) from error
 
-    def on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an exception that reached the event loop.
 
-        An exception in a callback stops the node, because the state of a core component can no longer be trusted.
-        Errors of a single connection or of an unawaited task are only logged.
-        """
-        error = context.get("exception")
-        if "protocol" in context and "the handler is closed" in str(error):
-            # This is harmless: uvloop tried to write TLS data to a connection that had just been closed.
-            log.info("a connection was already closed", extra={"event": "node.connection_closed"})
-            return
-        log.error(
-            context.get("message", "unhandled exception in the event loop"),
-            exc_info=error,
-            extra={"event": "node.loop_fault"},
-        )
-        if "handle" in context and error is not None:
-            self.fail(error)
+def handle_loop_exception(trap: FaultTrap, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Handle an exception that reached the event loop.
+
+    An exception in a callback goes to `trap`, because it may have left the leader's work half done. Errors of a single
+    connection or of an unawaited task are only logged.
+    """
+    error = context.get("exception")
+    if "protocol" in context and "the handler is closed" in str(error):
+        # This is harmless: uvloop tried to write TLS data to a connection that had just been closed.
+        log.info("a connection was already closed", extra={"event": "node.connection_closed"})
+        return
+    log.error(
+        context.get("message", "unhandled exception in the event loop"),
+        exc_info=error,
+        extra={"event": "node.loop_fault"},
+    )
+    if "handle" in context and isinstance(error, Exception):
+        trap.report(error)
 
 
 async def _cancel_and_wait(task: asyncio.Task[Any]) -> None:

@@ -4,19 +4,18 @@ A node runs every partition that its region may serve. Each has its own `NodeAss
 connections, identity and API socket. As in `default`, only the nodes that the autopilot chooses receive the log.
 
 Each partition has its own task, so a slow start delays no other. If a partition fails, for example because its files
-are damaged, the node closes it, continues with the others, and tries to start it again later.
+are damaged, the node closes it, continues with the others, and lets the supervisor restart it.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Final
 
 from node.api.dependencies import ApiDependencies
 from node.api.server import ApiServer
@@ -29,14 +28,10 @@ from node.process.failures import FailureRemedy, explain_start_failure
 from node.process.lifecycle import NodeLifecycle
 from node.process.settings import NodeSettings
 from node.process.threads import PartitionThreads
+from node.supervisor import PARTITION, describe_error
 from node.telemetry.logs import logged_partition
-from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)
-
-RESTART_S: Final = 2.0
-"""The delay before a failed partition is started again. It doubles up to `RESTART_S_MAX`."""
-RESTART_S_MAX: Final = 60.0
 
 
 @dataclass(slots=True)
@@ -137,6 +132,7 @@ class PartitionHost:
             await asyncio.wait([self._hosted[number].task])
             name = self._hosted.pop(number).partition.name
             self._partitions.failures.pop(name, None)
+            self._default.supervisor.forget(name)
             self._threads.release(name)
 
     async def _purge(self, numbers: set[int]) -> None:
@@ -154,17 +150,17 @@ class PartitionHost:
     async def _supervise(self, hosted: _HostedPartition) -> None:
         """Run a partition until it must stop, and start it again after each failure."""
         logged_partition.set(hosted.partition.name)
-        settings, backoff = self._settings_of(hosted.partition), Backoff(RESTART_S, RESTART_S_MAX)
-        while not hosted.must_stop.is_set() and not self._is_frozen:
+        settings, supervisor = self._settings_of(hosted.partition), self._default.supervisor
+
+        async def run() -> None:
             try:
-                async with NodeLifecycle("partition") as lifecycle:
+                async with NodeLifecycle("partition", supervisor) as lifecycle:
                     await self._serve(hosted, settings, lifecycle)
-            except Exception as error:
-                self._report_failure(hosted.partition, settings, error)
-            hosted.has_tried.set()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff.advance()):
-                    await hosted.must_stop.wait()
+            finally:
+                hosted.has_tried.set()
+
+        report = partial(self._report_failure, hosted.partition, settings)
+        await supervisor.keep_running(PARTITION, run, report, hosted.must_stop)
 
     def _settings_of(self, partition: Partition) -> NodeSettings:
         settings = self._default.settings
@@ -203,7 +199,7 @@ class PartitionHost:
             self._api.remove_partition(name)
             self._partitions.contexts.pop(name, None)
 
-    def _report_failure(self, partition: Partition, settings: NodeSettings, error: Exception) -> None:
+    def _report_failure(self, partition: Partition, settings: NodeSettings, error: Exception) -> str:
         failure = explain_start_failure(error, settings)
         what_to_do = "The node tries to start it again, and its other partitions keep running."
         if failure is not None and failure.remedy is FailureRemedy.DATA:
@@ -222,6 +218,7 @@ class PartitionHost:
             "this node's log for the reason"
         )
         self._partitions.notify()
+        return describe_error(error) if failure is None else str(failure)
 
 
 def _delete_files(data_dir: Path, numbers: set[int]) -> None:

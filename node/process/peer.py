@@ -12,8 +12,8 @@
     9. Become ready once a leader is known.          9. Release the lock.
 
 A worker has no stores (4) and no log (7), and a witness has no runners (8). `kill -9` at any point loses nothing that
-was acknowledged. The order only speeds up the next start and avoids errors for clients. If a background task ends
-unexpectedly, the node stops with a `PeerFailed` that names it.
+was acknowledged. The order only speeds up the next start and avoids errors for clients. A failed service is restarted.
+If the log, the network or the stores fail, the node stops with a `PeerFailed` that names the component.
 
 Steps 4 and 7 are repeated for each further partition (partition_host.py), whose runners start with its first task. The
 node is ready when every partition has a leader, or after `READY_WAIT_S` if at least one has.
@@ -57,13 +57,14 @@ from node.process.bootstrap import (
     with_stored_site,
 )
 from node.process.failures import explain_start_failure
-from node.process.lifecycle import NodeLifecycle
+from node.process.lifecycle import NodeLifecycle, handle_loop_exception
 from node.process.memory import trim_heap_when_idle
 from node.process.network import LocalNodeInfo
 from node.process.partition_host import PartitionHost
 from node.process.readiness import monitor_readiness, why_not_ready, why_offline
 from node.process.settings import NodeSettings
 from node.process.status import NodeStatusReporter, step_types
+from node.supervisor import FaultTrap
 from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LoopLag
 from node.worker.python_steps.module_inventory import StepModule, step_modules
@@ -122,7 +123,8 @@ class Peer:
         settings, lifecycle = self._settings, self._lifecycle
         directory = settings.data_dir
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        asyncio.get_running_loop().set_exception_handler(lifecycle.on_loop_exception)
+        trap = FaultTrap(self._resign_everywhere)
+        asyncio.get_running_loop().set_exception_handler(partial(handle_loop_exception, trap))
         lifecycle.callback(DirectoryLock(directory).release)
         settings = self._settings = with_stored_site(settings)
         imported = set(sys.modules)
@@ -154,26 +156,38 @@ class Peer:
             public_url = next(iter(settings.api.public_urls), "").rstrip("/")
             network.advertise_api(endpoint.external_address(self.cluster_address), public_url)
         if settings.cluster.site.region:
-            lifecycle.run("region", remember_first_region(settings, node.runners.agent.welcome))
+            lifecycle.supervise(
+                "region", partial(remember_first_region, settings, node.runners.agent.welcome)
+            )
         if node.tracer is not None:
-            lifecycle.run("traces", node.tracer.run())
+            lifecycle.supervise("traces", node.tracer.run)
         await node.start(lifecycle, self._set_stage)
         self._set_stage("starting the partitions")
         await partitions.start()
-        lifecycle.run("partitions", partitions.run())
+        lifecycle.supervise("partition host", partitions.run)
         self._running = _RunningNode(node, api, partitions)
-        lifecycle.run("memory", trim_heap_when_idle())
-        lifecycle.run(
+        lifecycle.supervise("event loop", trap.run)
+        lifecycle.supervise("memory", trim_heap_when_idle)
+        lifecycle.supervise(
             "advice",
-            monitor_readiness(node, lambda: why_not_ready(node) if self._running is not None else ""),
+            partial(
+                monitor_readiness, node, lambda: why_not_ready(node) if self._running is not None else ""
+            ),
         )
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READY_WAIT_S):
                 await self._wait_ready()
         self._awaits_leaders = False
         _tune_gc()
-        lifecycle.run("readiness", self._announce_ready(node))
+        lifecycle.supervise("readiness", partial(self._announce_ready, node))
         await asyncio.sleep(0)
+
+    def _resign_everywhere(self) -> None:
+        """Have the leaders' memory rebuilt in all partitions, because a failed callback does not name its own."""
+        running = self._running
+        for node in () if running is None else (running.node, *running.partitions.nodes):
+            if node.voter is not None:
+                node.voter.resign()
 
     def _set_stage(self, stage: str) -> None:
         self._reason = f"starting: {stage}"
@@ -303,7 +317,7 @@ class Peer:
         return None
 
     async def wait_failed(self) -> None:
-        """Wait until the node has left the cluster. Raises `PeerFailed` if a background task ends first."""
+        """Wait until the node has left the cluster. Raises `PeerFailed` if an essential task ends first."""
         await self._lifecycle.wait_failed()
 
     def reload_certificates(self) -> None:

@@ -34,7 +34,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
         reason = not_ready()
         if leader != watch.leader_id:  # A new leader restarts the wait.
             since, leader = loop.time(), watch.leader_id
-        if not reason or why_offline(node):  # A deliberate outage needs no fixing.
+        if not reason or watch.stopped or why_offline(node):  # These are not waits for other nodes.
             since, last_topic = loop.time(), ""
         elif loop.time() - since >= ADVICE_S:
             advice = advise(_not_ready_state(node, reason))
@@ -57,7 +57,7 @@ async def monitor_readiness(node: NodeAssembly, not_ready: Callable[[], str]) ->
 def why_not_ready(node: NodeAssembly) -> str:
     """Return why a running node cannot start executions, or "" if it can."""
     network = node.links
-    if reason := why_offline(node):
+    if reason := network.watch.stopped or why_offline(node):
         return reason
     if network.watch.vicinity is not None and (cut_off := network.watch.vicinity.cut_off()):
         return cut_off

@@ -74,7 +74,13 @@ class NodeStatusReporter:
             "certificate_ends_at": links.identity_manager.identity.expires_at().timestamp(),
             "gossip": links.neighbours.figures(),
         }
-        figures |= {name: found for name, service in node.background.items() if (found := service.figures())}
+        for name, service in node.background.items():
+            try:
+                if found := service.figures():
+                    figures[name] = found
+            except Exception as error:  # The other metrics must still show the failure.
+                node.supervisor.record_fault(service.feature_name, error)
+        figures["services"] = node.supervisor.figures()
         if node.tracer is not None:
             figures["tracing"] = node.tracer.figures()
         if node.voter is None:
@@ -84,7 +90,7 @@ class NodeStatusReporter:
             figures["log"] = node.voter.meter.figures()
             figures["raft"] = {
                 **describe_raft(log),
-                "leads": log.leader_id == log.node_id,
+                "leads": log.leader_id == log.node_id and log.failure is None,
                 "voters_count": len(log.voters),
             }
             figures["voters_live"] = sum(map(links.neighbours.is_alive, log.voters))

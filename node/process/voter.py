@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
@@ -14,6 +15,7 @@ from node.cluster.access_freshness import AccessFreshness
 from node.cluster.background import BackgroundService
 from node.cluster.control import ClusterControl
 from node.cluster.membership.standby import StandbyDetector
+from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.pki.trust_manager import TrustManager
 from node.cluster.rpc.engine_server import EngineServer
 from node.cluster.rpc.leader_progress import (
@@ -24,15 +26,21 @@ from node.cluster.rpc.replica_calls import ReplicaCalls
 from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.workers.remote_workers import RemoteWorkers
+from node.coordinator.leader.workers.write_grace import is_port_closed
+from node.coordinator.replica import ApplyFailed
 from node.features import leader_request_types
 from node.peers import MeshTransport, TrafficClass
 from node.process.network import NodeNetwork
 from node.process.settings import NodeSettings
 from node.sites import site_of
+from node.supervisor import PARTITION, FaultTrap, Supervisor
+from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LogMeter
 from raft.driver import Raft
-from raft.effects import Role, RoleChanged
-from raft.machine import Event, RaftStatus
+from raft.effects import DiskSlow, Role, RoleChanged
+from raft.machine import Event, NodeStopped, RaftStatus
+
+logger = logging.getLogger(__name__)
 
 HEARTBEAT_LEAD_S: Final = 0.001
 """The time by which an idle log's heartbeats precede the node's other periodic work, in the same wakeup."""
@@ -41,8 +49,12 @@ HEARTBEAT_LEAD_S: Final = 0.001
 class Voter:
     """Connects a node's coordinator to the log and the network. It can become leader after `open_log`."""
 
-    def __init__(self, coordinator: Coordinator, network: NodeNetwork) -> None:
+    def __init__(self, coordinator: Coordinator, network: NodeNetwork, supervisor: Supervisor) -> None:
         self.coordinator = coordinator
+        self._supervisor = supervisor
+        self._partition = logged_partition.get() or DEFAULT_PARTITION
+        self.leader_faults = FaultTrap(self.resign)
+        coordinator.replica.on_listener_fault = self.leader_faults.report
         self.has_founded = False
         """Whether this node founded its cluster during this start."""
         self.meter = LogMeter()
@@ -81,12 +93,13 @@ class Voter:
             coordinator.leader,
             network.tasks,
             term=lambda: self.log.status().term,
-            confirm=lambda: self.log.read_barrier(),
+            confirm=lambda: self.log.confirm_leadership(),
             gather=lambda ready: self.log.call_at_heartbeat(ready),
             stir=lambda: self.log.record_activity(),
             rests=lambda: self.log.rests,
             gossip_alive=network.neighbours.is_alive,
             vault_index=lambda: coordinator.replica.vault_index,
+            is_dead=is_port_closed,
         )
         network.mesh.handle(TrafficClass.TASK, on_down=self._task_link_down)
 
@@ -103,7 +116,7 @@ class Voter:
         control: ClusterControl,
         trust: TrustManager | None,
         services: Collection[BackgroundService],
-    ) -> Raft:
+    ) -> None:
         """Open the log and apply its tail. A founding node writes its cluster `address` into the log."""
         directory, coordinator = settings.data_dir, self.coordinator
 
@@ -112,7 +125,10 @@ class Voter:
                 trust.members_changed()
             self.workers.members_changed()
             for service in services:
-                service.on_members_changed(coordinator.state)
+                try:
+                    service.on_members_changed(coordinator.state)
+                except Exception as error:
+                    self._supervisor.record_fault(service.feature_name, error)
             control.membership.poke()  # a new cluster has its feature level before anything runs on it
 
         self.has_founded = is_founder
@@ -135,7 +151,35 @@ class Voter:
         members_changed()
         coordinator.attach_log(log)
         control.attach_log(log)
-        return log
+
+    async def watch_log(self) -> None:
+        """Raise the error that stops the log, unless it is an entry that cannot be applied.
+
+        A restart would only hit that entry again, so the partition stays in place, and explains why it has stopped.
+        """
+        try:
+            await self.log.wait_stopped()
+        except ApplyFailed:
+            self._supervisor.record(PARTITION, self._watch.stopped)
+            await asyncio.Event().wait()
+
+    def resign(self) -> None:
+        """Give up the leadership, so that the next leader rebuilds its memory from the replicated state."""
+        if self._log is not None:
+            self._log.resign()
+
+    def _stop_serving(self, error: ApplyFailed) -> None:
+        node_id, watch = self._mesh.node_id, self._watch
+        position = "N" if error.position is None else error.position
+        option = "" if self._partition == DEFAULT_PARTITION else f" --partition {self._partition}"
+        watch.stopped = (
+            f"partition {self._partition} has stopped on node {node_id}, because {error.message}; an operator must "
+            f"install a fixed version, or run `thaiyyal-node cluster refuse-command{option} --entry {error.index} "
+            f"--command {position} --data-dir DIR` on every stopped voter"
+        )
+        logger.error("%s", watch.stopped, extra={"event": "node.apply_failed", "entry": error.index})
+        if watch.leader_id == node_id:
+            watch.set(None, watch.term)
 
     async def close(self) -> None:
         """Close the leader's services and the log. The stores stay open."""
@@ -179,10 +223,14 @@ class Voter:
     def _on_event(self, control: ClusterControl, event: Event) -> None:
         self._update_standby()
         self.coordinator.on_raft_event(event)
+        if isinstance(event, NodeStopped) and isinstance(event.error, ApplyFailed):
+            self._stop_serving(event.error)
         if isinstance(event, RoleChanged) and not self._is_leader_still_connected(event):
             # An elected witness only passes on the log. Requests wait for the next leader, as during an election.
             leader = event.leader_id
             self._watch.set(None if leader is None or self._is_witness(leader) else leader, event.term)
+        elif isinstance(event, DiskSlow):
+            control.membership.on_slow_disk(event.healthy)
         control.membership.poke()
 
     def _update_standby(self) -> None:

@@ -180,7 +180,9 @@ class NodeWorker:
         self.agent.set_pool(self.payloads, self.pool.busy, self.pool.occupancy)
         if self._default is None and self._settings.slots_max > self.pool.slots:
             limits = slot_bounds(self.pool.slots, self._settings.slots_max)
-            self._lifecycle.run("runners", follow_load(self.budget, limits, self.budget.announce))
+            self._lifecycle.supervise(
+                "runners", partial(follow_load, self.budget, limits, self.budget.announce)
+            )
 
     async def _start_pool(self) -> None:
         # finishes long before the runners are ready

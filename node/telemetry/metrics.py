@@ -17,7 +17,7 @@ SERIES_MAX: Final = 100
 """The maximum number of series per gauge, because users choose the names of queues."""
 OTHER: Final = "other"
 NODE_WIDE: Final = frozenset(
-    {"api", "certificate_ends_at", "disk", "gossip", "link_totals", "loop_lag", "node", "tracing"}
+    {"api", "certificate_ends_at", "disk", "gossip", "link_totals", "loop_lag", "node", "services", "tracing"}
 )
 """The first keys of the paths whose values a node has only once, and not for each partition."""
 
@@ -642,6 +642,22 @@ GROUPS: Final = (
         "Node process",
         (
             Metric("thaiyyal_node", "info", "node", "This node's `version`, `node_id` and `role`.", "node"),
+            Metric(
+                "thaiyyal_service_failing",
+                "gauge",
+                "node",
+                "1 if a service or a whole `partition` is stopped, or has failed in the last minute.",
+                "services.failing",
+                ("service", "partition"),
+            ),
+            Metric(
+                "thaiyyal_service_failures",
+                "counter",
+                "node",
+                "Unexpected errors in a service or partition.",
+                "services.failures_total",
+                ("service", "partition"),
+            ),
             Metric(
                 "thaiyyal_spans",
                 "counter",

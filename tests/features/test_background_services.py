@@ -9,10 +9,8 @@ from pathlib import Path
 import pytest
 
 import node.features
-from node.process.failures import PeerFailed
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
-from tests.transcripts import transcribed
 
 SERVICE_SOURCE = """
 import asyncio
@@ -75,19 +73,3 @@ async def test_a_background_service_runs_as_long_as_its_node(tmp_path: Path, add
     assert heard == ["made for data", "runs"]
     await node.stop()
     assert heard[2:] == ["told the rest", "closed"]
-
-
-async def test_a_failed_background_service_stops_the_node_and_names_its_feature(
-    tmp_path: Path, add_part: AddService
-) -> None:
-    heard = add_part(SERVICE_SOURCE.replace("await asyncio.Event().wait()", "raise ValueError('ours')"))
-    node = peer(tmp_path)
-    with pytest.raises(PeerFailed, check=transcribed("notes", "ValueError", "ours")):
-        await _run_until_failure(node)
-    await node.stop()
-    assert heard[-1] == "closed"
-
-
-async def _run_until_failure(node: Peer) -> None:
-    await node.start()
-    await node.wait_failed()

@@ -23,8 +23,10 @@ ARGUMENTS = {
 # These commands ask only in a certain state, which the named test sets up.
 TESTED_IN = {
     "access rules set": "features/access/policies/test_removing_all_rules.py",
+    "cluster drain": "unit/cli/cluster/test_cluster_commands.py",
     "cluster leave": "unit/cli/cluster/test_cluster_commands.py",
     "cluster recover": "unit/cli/test_backup.py",
+    "cluster refuse-command": "features/backup/test_command_refusal.py",
     "cluster resume": "features/backup",
     "cost prices set": "features/cost/test_reports_on_a_node.py",
     "dead-letters delete": "unit/cli/test_dead_letters.py",

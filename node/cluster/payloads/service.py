@@ -678,9 +678,7 @@ class PayloadService:
         self._wake.set()
 
     async def run(self) -> None:
-        """Delete unused files and, on a replica, fetch missing payloads. Never returns, and an error stops
-        the node.
-        """
+        """Delete unused files and, on a replica, fetch missing payloads, until cancelled."""
         swept_at = tick_at = self._loop.time()
         while True:
             progress = False

@@ -36,6 +36,7 @@ from node.cluster.rpc.start_counter import StartCounter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.leader.command_log import has_committed
+from node.coordinator.leader.request_faults import request_fault
 from node.coordinator.loop_share import REQUEST_UNITS
 from node.errors import (
     Conflict,
@@ -164,6 +165,8 @@ class EngineServer:
     async def _check_leadership(self, term: int | None = None) -> None:
         """Wait for the call's turn. Raise `NotLeader` unless this node leads, and does so in `term` if given."""
         watch, share = self._watch, self._coordinator.leader.proposer.loop_share
+        if watch.stopped:
+            raise Unavailable(watch.stopped)
         if share.is_shared:
             if (caller := current_caller()) is not None and caller.epoch >= 0:
                 share.mark_active()
@@ -200,8 +203,6 @@ class EngineServer:
     def _ended(self, task: asyncio.Task[None]) -> None:
         _, after = self._tasks.pop(task)
         after()
-        if not task.cancelled():
-            task.result()  # an error here is a bug; the loop's exception handler stops the node
 
     # ---- starts -----------------------------------------------------------------------------------------------
 
@@ -272,6 +273,8 @@ class EngineServer:
             results = await self._coordinator.starts.start(requests)
         except ThaiyyalError as error:
             results = [error] * len(requests)
+        except Exception as error:
+            results = [request_fault(error, "start", each.by) for each in requests]
         for request, result in zip(requests, results, strict=True):
             self._record_outcome(request.execution_id, result)
 
@@ -288,6 +291,8 @@ class EngineServer:
             self._record_outcome(request.execution_id, error)
         except ThaiyyalError as error:
             self._record_outcome(request.execution_id, OutcomeUnknown(error.message))
+        except Exception as error:
+            self._record_outcome(request.execution_id, request_fault(error, "start", request.by))
         else:
             self._record_outcome(request.execution_id, view)
 
@@ -363,6 +368,9 @@ class EngineServer:
             self._commands.forget(call.operation, OutcomeUnknown(error.message) if has_left_midway else error)
         except ThaiyyalError as error:
             self._commands.complete(call.operation, error)
+        except Exception as error:
+            fault = request_fault(error, type(call.command).__name__, current_caller())
+            self._commands.complete(call.operation, fault)
         else:
             (self._commands.complete if call.command.is_remembered else self._commands.forget)(
                 call.operation, outcome
@@ -425,6 +433,8 @@ class EngineServer:
                 return await execute_if_served(query, self._coordinator)
             except ThaiyyalError as error:
                 return error
+            except Exception as error:  # The other reads may belong to other requests.
+                return request_fault(error, method, current_caller())
 
         gets = [wire.decode_get(payload) for method, payload in reads if method == wire.GET]
         views = iter(

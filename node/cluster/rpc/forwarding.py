@@ -54,7 +54,8 @@ still reachable, because a partitioned leader never learns of the end. Event str
 `seq`, and are complete only when the leader says so.
 
 Without a leader, a request waits up to `leader_wait_s`, counted anew in each term. It then raises `Unavailable`, or
-`OutcomeUnknown` if an attempt may have taken effect.
+`OutcomeUnknown` if an attempt may have taken effect. An unexpected exception on the leader is never retried, because
+the next leader would hit the same bug.
 
 ## Tenants that move
 
@@ -83,7 +84,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from node.caller import Caller
+from node.caller import Caller, current_caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import allows_local_reads, current_regional_request
 from node.cluster.rpc import wire
@@ -172,6 +173,8 @@ class _RetryState:
     async def target(self) -> _Target:
         """Return the leader to call, waiting for one if necessary. Raises `Unavailable`."""
         watch = self._engine.watch
+        if watch.stopped and current_caller() is not None:
+            raise self._final_error(Unavailable(watch.stopped))
         if watch.leader_id is None or watch.vicinity is not None:
             left = self._settings.leader_wait_s
             if self._failing_since is not None:
@@ -286,6 +289,9 @@ class ClusterEngine:
             raise OutcomeUnknown(f"{target.id} is no longer the leader") from None
 
     def _check_capacity(self) -> None:
+        """Raise `Overloaded`, or `Unavailable` for a client of a stopped replica. The node's own calls continue."""
+        if self.watch.stopped and current_caller() is not None:
+            raise Unavailable(self.watch.stopped)
         if len(self._in_flight) >= self.settings.under_way_max:
             raise Overloaded(
                 f"{len(self._in_flight)} requests are already in progress on this node (limit: under_way_max)",
@@ -401,8 +407,8 @@ class ClusterEngine:
         return await self._read(request, read)
 
     def _replica(self) -> Coordinator | None:
-        """Return this node's replica, or None if it has none or is a standby."""
-        return None if self._local is None or self.watch.is_standby() else self._local
+        """Return this node's replica, or None if it has none, is a standby or has stopped."""
+        return None if self._local is None or self.watch.stopped or self.watch.is_standby() else self._local
 
     def _with_unique_key(self, mutation: Any) -> Any:
         """Give the mutation an idempotency key if it lacks one, and scope a digest key to its tenant."""
@@ -525,7 +531,7 @@ class ClusterEngine:
     ) -> ExecutionView:
         """See `Engine`. Workers and standbys ignore `stale` and return fresh data."""
         local = self._local
-        if stale and local is not None and not self.watch.is_standby():
+        if stale and local is not None and self._replica() is not None:
             return await local.executions.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
         if (vicinity := self.watch.vicinity) is not None and allows_local_reads():
             build_request = partial(wire.GetCall, execution_id, steps)

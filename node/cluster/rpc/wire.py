@@ -160,6 +160,7 @@ decode_stats: Final = msgspec.msgpack.Decoder(dict[str, Any]).decode
 _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
     kind.code: kind
     for kind in (
+        ThaiyyalError,
         Forbidden,
         RuleFailed,
         Unsigned,

@@ -22,4 +22,4 @@ from node.coordinator.leader.reads.duration_cache import (
 )
 from node.coordinator.leader.reads.execution_reads import running_per_leader
 from node.coordinator.loop_share import SLICE_UNITS
-from node.coordinator.replica import Replica
+from node.coordinator.replica import ApplyFailed, Replica

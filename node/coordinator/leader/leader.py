@@ -52,7 +52,7 @@ from node.coordinator.leader.sleep_timers import SleepTimers
 from node.coordinator.leader.tenant_handover import TenantHandover
 from node.coordinator.leader.timer_service import TimerService
 from node.coordinator.leader.versions.definition_cleaner import DefinitionCleaner
-from node.coordinator.leader.workers.recovery import AttemptRecovery
+from node.coordinator.leader.workers.recovery import AttemptRecovery, LateOutcomes
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.roster import WorkerRoster
 from node.coordinator.replica import Replica
@@ -205,6 +205,8 @@ class Leader:
             writes_end_s=settings.writes_end_s,
             reload=self._reload,
         )
+        self.late_outcomes: LateOutcomes | None = None
+        """Set by the coordinator, which can read the history."""
         self.on_tenants_changed: list[Callable[[], None]] = []
         """Listeners that are called on the leader when its partition starts or stops serving a tenant."""
         self.on_leadership_change: list[Callable[[bool], None]] = []
@@ -372,10 +374,13 @@ class Leader:
         leader acts.
         """
         items = self.proposer.take(batch.token)
-        if self.leadership.is_leading:
-            self._perform_effects(fx)
+        try:
+            if self.leadership.is_leading:
+                self._perform_effects(fx)
+        finally:  # The commands have taken effect, and nothing else would answer their clients.
+            if items is not None:
+                self.proposer.notify_waiters(batch.token, items, fx.answers)
         if items is not None:
-            self.proposer.notify_waiters(batch.token, items, fx.answers)
             for item in items:
                 if type(item.command) is c.PauseQueue:
                     self.dispatcher.schedule()

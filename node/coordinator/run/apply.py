@@ -2,7 +2,7 @@
 
 It is deterministic and uses only its arguments. Each command has one response, in order. A command that is no longer
 valid, such as a fenced report or the cancellation of an ended execution, changes nothing. Any exception other than
-`Refusal` is a bug: the state can then not be trusted, and the replica stops.
+`Refusal` is a bug: the state can then not be trusted, and the partition stops (replica.py).
 """
 
 from __future__ import annotations
@@ -99,11 +99,14 @@ Outside a cluster, a subclass can replace lookups in the tables that executions 
 """
 
 
-def apply(state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransition) -> Effects:
-    """Apply one batch and return its effects."""
+def apply(
+    state: State, batch: Batch[Any], rule: TransitionFactory = BatchTransition, fx: Effects | None = None
+) -> Effects:
+    """Apply one batch and return its effects. After an exception, a given `fx` has the responses so far."""
     if batch.now > state.now:
         state.now = batch.now  # cluster time never goes back
-    fx = no_effects()
+    if fx is None:
+        fx = no_effects()
     transition = rule(state, fx, state.now, batch.chance)
     state.dedupe.expire(state.now - state.limits.dedupe_keep_s, DEDUPE_EXPIRED_PER_BATCH_MAX)
     state.keyed.expire(state.now)

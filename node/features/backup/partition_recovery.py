@@ -57,16 +57,22 @@ class RecoverRefused(ThaiyyalError):
 
 
 @contextlib.asynccontextmanager
-async def replayed_state(data_dir: Path, log: OfflineLog) -> AsyncIterator[State]:
-    """Provide the state after the whole log. This is async only because the stores need a loop."""
+async def stored_replica(data_dir: Path) -> AsyncIterator[Replica]:
+    """Provide a replica of the stores, which is never flushed. This is async only because the stores need a loop."""
     settings = Settings(feature_level=schema().level)
     stores = Stores(data_dir, settings, schema=schema())
     try:
-        replica = Replica(stores, ClusterClock(SystemClock()), settings, schema())
-        log.replay(replica)
-        yield replica.state
+        yield Replica(stores, ClusterClock(SystemClock()), settings, schema())
     finally:
         await stores.close()
+
+
+@contextlib.asynccontextmanager
+async def replayed_state(data_dir: Path, log: OfflineLog) -> AsyncIterator[State]:
+    """Provide the state after the whole log."""
+    async with stored_replica(data_dir) as replica:
+        log.replay(replica)
+        yield replica.state
 
 
 def restart_directory(data_dir: Path, state: State, settlement: Settlement) -> list[c.Command]:

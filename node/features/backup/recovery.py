@@ -18,6 +18,7 @@ from typing import Final
 
 from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.members import Trust
+from node.coordinator.interface.sqlite import StoreCorrupt
 from node.coordinator.interface.state import State
 from node.features import background_services
 from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id
@@ -33,6 +34,7 @@ from node.features.backup.suspension import CredentialCounts, suspension_command
 from node.features.partitions.directory.state import directory_of
 from node.site_file import load_site, save_site
 from node.sites import NO_SITE
+from raft.errors import JournalDamaged, LogWentBack, NodeIdDamaged, SnapshotDamaged
 from raft.files import DirectoryLock
 from raft.offline import LogStatus, LogUnsuitable, OfflineLog
 
@@ -113,7 +115,7 @@ def recover_single(data_dir: Path, *, keep_tokens: bool = False) -> RecoveryRepo
     interrupted, the node belongs to neither cluster, and the recovery must be repeated.
 
     Raises RecoverRefused for the directory of a worker (which has no log), a learner, or a cluster's only member.
-    Raises DataDirectoryLocked while a node runs on it. May also raise JournalDamaged, StorageFailed or OSError.
+    Raises DataDirectoryLocked while a node runs on it. May also raise StorageFailed or OSError.
     """
     return _inspect_or_recover(data_dir, change=True, keep_tokens=keep_tokens)
 
@@ -131,6 +133,11 @@ def _inspect_or_recover(data_dir: Path, *, change: bool, keep_tokens: bool) -> R
             return asyncio.run(_replay_and_recover(data_dir, log, change=change, keep_tokens=keep_tokens))
     except LogUnsuitable as error:
         raise RecoverRefused(str(error)) from error
+    except (JournalDamaged, LogWentBack, NodeIdDamaged, SnapshotDamaged, StoreCorrupt) as error:
+        raise RecoverRefused(
+            f"{data_dir} cannot be recovered: {error}. Run this command on the directory of another voter, or "
+            "restore a backup: thaiyyal-node cluster restore BACKUP --data-dir NEW_DIRECTORY"
+        ) from error
     finally:
         lock.release()
 

@@ -20,6 +20,7 @@ from node.features.optimizer import analysis
 from node.features.optimizer.experiments import auto_mode
 from node.features.optimizer.experiments.monitor import ExperimentMonitor
 from node.features.optimizer.state import SUGGESTIONS, suggestions_row
+from node.supervisor import report_fault
 from node.tenants import name_of
 
 if TYPE_CHECKING:
@@ -215,7 +216,7 @@ class OptimizerManager:
         return task
 
     async def _guarded(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run the work and log any error, because an optimizer failure must not stop the node."""
+        """Run the work and log any error, so that the work for other workflows continues."""
         try:
             await work
         except ThaiyyalError as error:  # The next pass or the next leader retries.
@@ -223,7 +224,8 @@ class OptimizerManager:
                 "background work for suggestions was postponed",
                 extra={"event": "optimizing.put_off", "error": error.message},
             )
-        except Exception:
+        except Exception as error:
+            report_fault(error)
             log.exception(
                 "background work for suggestions failed with an internal error",
                 extra={"event": "optimizing.fault"},

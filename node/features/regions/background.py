@@ -117,14 +117,11 @@ class RegionService(BackgroundService):
         self._partition.agent = self._node.agent()
         self._partition.serve(self._participant.handle_message)
         if self._node.coordinator is not None:
-            try:
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(
-                        self._latencies.report_periodically(self._apply_latencies), name="distances"
-                    )
-                    await (super().run() if self._drills is None else self._drills.run())
-            except ExceptionGroup as errors:  # The node's exit message and status depend on the error itself.
-                raise errors.exceptions[0] from errors.exceptions[0].__cause__
+            async with asyncio.TaskGroup() as group:
+                group.create_task(
+                    self._latencies.report_periodically(self._apply_latencies), name="distances"
+                )
+                await (super().run() if self._drills is None else self._drills.run())
         elif self._node.site.region:
             await self._reads.discover_regions()
         await super().run()

@@ -56,6 +56,7 @@ from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import reads_since, run_request
 from node.features.triggers.runs.periods import open_periods
 from node.features.triggers.state import AdvanceSchedule, ReportLateRun
+from node.supervisor import report_fault
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
 log = logging.getLogger(__name__)
@@ -216,7 +217,10 @@ class ScheduleService(BackgroundService):
             except ThaiyyalError as error:
                 self._retry_later(coordinator, key, error)
                 continue
-            except Exception:  # For example, a zone that only newer tzdata has. Other schedules continue.
+            except (
+                Exception
+            ) as error:  # For example, a zone that only newer tzdata has. Other schedules continue.
+                report_fault(error)
                 log.exception(
                     "this node cannot process a schedule; another leader may be able to",
                     extra={"event": "schedules.unreadable", "schedule": key[1]},

@@ -38,18 +38,7 @@ def settings(data_dir: Path) -> NodeSettings:
     return NodeSettings.from_options(data_dir=data_dir, api_port=0, cluster_port=0, slots=1)
 
 
-async def test_a_fault_in_a_callback_of_the_loop_ends_the_node_with_its_reason(tmp_path: Path) -> None:
-    peer = Peer(settings(tmp_path / "data"))
-    await peer.start()
-    try:
-        asyncio.get_running_loop().call_soon(lambda: 1 // 0)
-        with pytest.raises(PeerFailed, match="ZeroDivisionError"):
-            await peer.wait_failed()
-    finally:
-        await peer.stop()
-
-
-async def test_a_background_service_that_exits_stops_the_node_and_is_named(tmp_path: Path) -> None:
+async def test_an_essential_task_that_exits_stops_the_node_and_is_named(tmp_path: Path) -> None:
     peer = Peer(settings(tmp_path / "data"))
     await peer.start()
     try:

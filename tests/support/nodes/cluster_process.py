@@ -161,5 +161,7 @@ def running_cluster(
             cluster.add(f"w{number}")
         cluster.wait_formed(voters=voters, up=voters + workers)
         yield cluster
+        for node in cluster.nodes.values():
+            node.check_no_service_failed()
     finally:
         cluster.close()

@@ -25,6 +25,7 @@ import inspect
 import io
 import json
 import logging
+import math
 import os
 import secrets
 import subprocess
@@ -159,6 +160,8 @@ class Tenant(Endpoint):
 class EmbeddedNode(Endpoint):
     """A node with the given options of `start`. Its own token is the local credential, which covers all tenants."""
 
+    expects_failures = False
+
     def __init__(self, data_dir: Path, *options: str, env: Mapping[str, str] | None = None) -> None:
         """The variables in `env` are set in this process for as long as the node runs."""
         self.data_dir = data_dir
@@ -265,9 +268,12 @@ class EmbeddedNode(Endpoint):
         move_tenant(self, tenant, "second")
 
     def check_health(self) -> None:
-        """Raise PeerFailed if a fault has occurred that would end a node process."""
+        """Raise PeerFailed if a fault would end a node process, and fail the test if a service has crashed."""
         if self._failure.done():
             self._failure.result()
+        failures = list(self.peer._lifecycle.supervisor._failures.values())
+        crashed = [each for each in failures if each.restarts or each.until == math.inf]
+        assert self.expects_failures or not crashed, crashed
 
     def suspend(self) -> None:
         """Block the event loop, so that the node neither sees the patches of unrelated tests nor disturbs them."""

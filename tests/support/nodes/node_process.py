@@ -88,6 +88,12 @@ class NodeProcess:
         lines = [line for line in self.log_text().splitlines() if line.startswith("{") and line.endswith("}")]
         return [json.loads(line) for line in lines]
 
+    def check_no_service_failed(self) -> None:
+        """Fail the test if a service has crashed in any run of the node, because its restart would hide the bug."""
+        if self.log_path.exists():
+            lines = self.log_path.read_text(errors="replace").splitlines()
+            assert [line for line in lines if '"node.service_failed"' in line] == []
+
     @property
     def pid(self) -> int:
         assert self.process is not None
@@ -153,6 +159,7 @@ def node(data_dir: Path, *options: str, env: dict[str, str] | None = None) -> It
     process = NodeProcess(data_dir, *options, env=env)
     try:
         yield process.start()
+        process.check_no_service_failed()
     finally:
         if process.process is not None and process.process.poll() is None:
             process.kill()

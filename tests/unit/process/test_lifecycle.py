@@ -1,4 +1,4 @@
-"""Tests that a node stops when a component fails, its event loop reports an error, or it leaves the cluster."""
+"""Tests that a node stops when an essential task fails, or when it leaves the cluster."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import logging
 
 import pytest
 
-from node.process.failures import PeerFailed
-from node.process.lifecycle import NodeLifecycle
+from node.process.failures import FailureRemedy, PeerFailed
+from node.process.lifecycle import NodeLifecycle, handle_loop_exception
+from node.supervisor import FaultTrap
 from tests.transcripts import transcribed
 
 
@@ -62,17 +63,28 @@ async def test_a_node_that_left_the_cluster_exits_without_an_error() -> None:
     await parts.aclose()
 
 
-async def test_a_closed_connection_is_ignored_but_a_failing_callback_stops_the_node(
+async def test_a_closed_connection_is_ignored_but_a_failing_callback_is_trapped(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.INFO)
-    loop, parts = asyncio.get_running_loop(), NodeLifecycle()
+    loop, trap = asyncio.get_running_loop(), FaultTrap(lambda: None)
     closed = RuntimeError("unable to perform operation on <TCPTransport closed=True>; the handler is closed")
-    parts.on_loop_exception(
-        loop, {"message": "Fatal error on SSL protocol", "exception": closed, "protocol": 1}
+    handle_loop_exception(
+        trap, loop, {"message": "Fatal error on SSL protocol", "exception": closed, "protocol": 1}
     )
     assert [record.levelname for record in caplog.records] == ["INFO"]
-    parts.on_loop_exception(loop, {"exception": ValueError("ours"), "handle": 1})
+    handle_loop_exception(trap, loop, {"exception": ZeroDivisionError(), "handle": 1})
     assert [record.levelname for record in caplog.records] == ["INFO", "ERROR"]
-    with pytest.raises(PeerFailed, check=transcribed()):
-        await parts.wait_failed()
+    with pytest.raises(ZeroDivisionError):
+        await trap.run()
+
+
+async def test_a_service_can_stop_the_node_deliberately() -> None:
+    async def gives_up() -> None:
+        raise PeerFailed("this node was removed", FailureRemedy.DATA)
+
+    async with NodeLifecycle() as parts:
+        parts.supervise("advice", gives_up)
+        with pytest.raises(PeerFailed) as failed:
+            await parts.wait_failed()
+    assert failed.value.remedy is FailureRemedy.DATA

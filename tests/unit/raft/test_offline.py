@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 from pathlib import Path
 
 import msgspec
@@ -184,3 +186,30 @@ def test_an_existing_log_is_not_overwritten(tmp_path: Path) -> None:
     bootstrap_from_snapshot(tmp_path, index=7, term=1, chunks=[])
     with pytest.raises(LogUnsuitable, check=transcribed()):
         bootstrap_from_snapshot(tmp_path, index=9, term=1, chunks=[])
+
+
+@pytest.mark.parametrize("crash_in", [None, "mark_incomplete", "os.rename", "mark_complete"])
+async def test_replacing_an_entry_changes_nothing_else_and_survives_a_crash(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, crash_in: str | None
+) -> None:
+    await stopped_group(tmp_path, 3)
+
+    def crash(source: Path, *more: object, rename=os.rename) -> None:
+        if crash_in != "os.rename" or Path(source).name == "journal.new":
+            raise InterruptedError
+        rename(source, *more)
+
+    with OfflineLog(tmp_path / "b") as log, monkeypatch.context() as patch:
+        before, vote = log.status(), log._journal.voted_for
+        entries = {index: log.read(index) for index in range(1, before.last_index + 1)}
+        [index] = [index for index, (_, commands) in entries.items() if commands == [b"1"]]
+        if crash_in:
+            patch.setattr(f"raft.offline.{crash_in}", crash)
+        with pytest.raises(InterruptedError) if crash_in else contextlib.nullcontext():
+            log.replace_commands(index, [b"new"])
+    if crash_in != "mark_incomplete":
+        entries[index] = (entries[index][0], [b"new"])
+    with OfflineLog(tmp_path / "b") as log:
+        assert (log.status(), log._journal.voted_for) == (before, vote)
+        assert {index: log.read(index) for index in entries} == entries
+    assert not {"journal.new", "incomplete"} & set(os.listdir(tmp_path / "b" / "raft"))

@@ -34,6 +34,7 @@ from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.leader.reads.result_waiters import ResultWaiters
+from node.coordinator.leader.request_faults import request_fault
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.token_permission import may_create_tokens
 from node.coordinator.leader.security.value_guard import ValueGuard
@@ -231,6 +232,8 @@ class StartHandler:
                     call.settle(slot, await self._signal_without_start(request, refusal))
             except ThaiyyalError as error:
                 call.settle(slot, without_frames(error))
+            except Exception as error:  # The other starts in the batch may belong to other requests.
+                call.settle(slot, request_fault(error, "start", request.by))
         await self._waiters.wait(call, wait_s)
         results = call.results
         for slot, result in enumerate(results):

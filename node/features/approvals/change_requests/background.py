@@ -52,6 +52,7 @@ from node.features.approvals.change_requests.queries import (
 from node.features.approvals.change_requests.render import decode_stored_call, encode_response, waiting_reply
 from node.features.approvals.change_requests.state import EraseChangeRequestKeys, RefreshRequestLogin
 from node.features.approvals.change_requests.views import ChangeRequestView
+from node.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 
@@ -285,7 +286,8 @@ class ChangeRequestService(BackgroundService):
             await self.execute(tenant, number)
         except ThaiyyalError as error:
             _log_delay(error)
-        except Exception:
+        except Exception as error:
+            report_fault(error)
             log.exception(
                 "could not execute an approved change request",
                 extra={"event": "decisions.fault", "tenant": tenant, "number": number},

@@ -47,6 +47,7 @@ from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentSource
 from node.features.audit.storage.segments import AuditSegment
+from node.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 
@@ -214,14 +215,17 @@ class AuditMaintenance:
             await job.work()
         except NotLeader:
             pass
-        except Exception as error:  # A failed job must not stop the cluster's work.
+        except Exception as error:  # The other jobs continue.
+            is_bug = not isinstance(error, ThaiyyalError | OSError | sqlite3.Error)
+            if is_bug:
+                report_fault(error)
             now = self.coordinator.clock.monotonic()
             if not job.problem:
                 job.failing_since = now
                 log.warning(
                     "an audit log maintenance job failed; will retry",
                     extra={"event": "audit.failed", "work": name.lower(), "error": str(error)},
-                    exc_info=not isinstance(error, ThaiyyalError | OSError | sqlite3.Error),
+                    exc_info=is_bug,
                 )
             job.failures += 1
             job.problem = str(error) or type(error).__name__

@@ -27,6 +27,7 @@ from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.progress import StreamProgress
 from node.features.audit.streams.sink import AuditSink, SinkUnavailable, in_flight_bytes_max
 from node.features.audit.streams.source import AuditStreamSource
+from node.supervisor import report_fault
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)
@@ -101,7 +102,8 @@ class AuditStreamFeed:
                 problem, retry_after_s = error.text, error.retry_after_s
             except ThaiyyalError as error:
                 problem, retry_after_s = f"the audit log cannot be read: {error.message}", 0.0
-            except Exception:  # A receiver's response must not crash one leader after another.
+            except Exception as error:  # The other streams continue.
+                report_fault(error)
                 log.exception(
                     "an audit stream failed unexpectedly",
                     extra={"event": "audit.stream_fault", "stream": self._name},

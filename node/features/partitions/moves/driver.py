@@ -22,6 +22,7 @@ from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, Thaiyya
 from node.features.partitions.moves import state as c
 from node.features.partitions.moves.parts import IMPORTS, ImportCommand, ImportSender, ImportTicket, MovePart
 from node.features.partitions.moves.state import DEPARTURES, Departure, Failure
+from node.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 
@@ -268,6 +269,7 @@ class MoveDriver:
         except ThaiyyalError as error:
             self._failure = "interrupted" if isinstance(error, _TRANSIENT) else "abandoned", error.message
         except Exception as error:  # A bug in a part must not leave the tenant closed.
+            report_fault(error)
             log.exception("a tenant move has failed", extra={"event": "partitions.move_failed"})
             self._failure = "abandoned", f"internal error ({type(error).__name__}); see the log of the source"
 

@@ -33,6 +33,7 @@ from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, members_in
 from node.peers import TrafficClass
 from node.sites import site_of
+from node.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 
@@ -176,7 +177,8 @@ class _DrillSession:
             return decide(drill, await self._observe(drill))
         except ThaiyyalError:
             raise
-        except Exception:  # A drill must not crash every leader in turn.
+        except Exception as error:  # The drill must end, so that its region returns.
+            report_fault(error)
             log.exception("a drill failed", extra={"event": "drill.fault", "region": drill.region})
             return give_up(drill, f"an internal error occurred; see the log of {self._node.node_id}")
 

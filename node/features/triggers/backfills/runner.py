@@ -31,6 +31,7 @@ from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import run_request
 from node.features.triggers.runs.periods import backfill_periods
 from node.features.triggers.state import AdvanceBackfill
+from node.supervisor import report_fault
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
 log = logging.getLogger(__name__)
@@ -80,6 +81,8 @@ class BackfillRunner:
                 except Conflict:
                     pass  # The backfill was changed concurrently.
                 except Exception as error:  # Includes definitions that only a newer release can read.
+                    if not isinstance(error, ThaiyyalError):
+                        report_fault(error)
                     self._retry_at[id] = now + RETRY_S
                     log.warning(
                         "a backfill cannot continue now; retrying later",

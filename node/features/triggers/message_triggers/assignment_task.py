@@ -24,6 +24,7 @@ from node.features.triggers.message_triggers.wire import (
     AssignmentReport,
     TriggerStatus,
 )
+from node.supervisor import report_fault
 from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerEventStream, TriggerReadOptions
 from thaiyyal._backoff import backoff_s
 
@@ -124,7 +125,8 @@ class AssignmentTask:
             if error.code != "connection_changed":
                 self._failures += 1
                 self._record_failure(error)
-        except Exception:  # One trigger must not crash the node.
+        except Exception as error:  # The other triggers continue.
+            report_fault(error)
             log.exception(
                 "cannot read the messages of a trigger",
                 extra={"event": "triggers.crashed", **self._log_fields()},

@@ -33,6 +33,7 @@ from node.features.workflows.migrations.state import (
     slice_of,
     target_of,
 )
+from node.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +104,8 @@ class Migrator(BackgroundService):
         row, started_at = MIGRATIONS.of(leader.state)[key], leader.clock.monotonic()
         try:
             command = await self._queues[key].next_command(row)
-        except Exception:  # Otherwise the error would crash every leader in turn.
+        except Exception as error:  # The other migrations continue.
+            report_fault(error)
             log.exception("a migration failed", extra={"event": "migrations.failed", "migration": row.id})
             command = EndMigration(
                 key[0], row.workflow_id, row.id, "an unexpected error occurred; see the leader's log"
