@@ -211,7 +211,7 @@ def late_mark() -> None:
 
 
 def long_lease() -> None:
-    """Let a worker that has lost contact with the leader continue its writes for a minute."""
+    """Let a worker that has lost contact with the leader continue its repeatable writes for a minute."""
     from node.worker.agent import WorkerAgent
 
     original = WorkerAgent.__init__

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from lab.cell import Plan, run_cell
 from lab.cluster import Cluster, cluster
-from lab.faults import FAULTS, GONE, MIX, REGION_FAULTS
+from lab.faults import FAULTS, GONE, MIX, REGION_FAULTS, STALLS
 from lab.network import LabRefused
 from lab.nodes import NodeTrouble
 from lab.options import add_regions, faults_of, layout_of
@@ -32,7 +32,7 @@ from run import workloads_for
 from workloads.verdicts import word
 
 STOP: Final = "stop"  # a table row for whether all nodes shut down cleanly at the end
-NAMES: Final = (*FAULTS, MIX, *REGION_FAULTS, STOP)
+NAMES: Final = (*FAULTS, MIX, *STALLS, *REGION_FAULTS, STOP)
 HEAD: Final = (
     "| fault | nodes | seed | operations | starts | served | longest wait | no start accepted for | verdict |\n"
     "| --- | --- | --- | --- | --- | --- | --- | --- | --- |"
@@ -112,7 +112,7 @@ def run_until_broken(arguments: argparse.Namespace, voters: int, todo: list[str]
         place,
         voters=voters,
         workers=1,
-        faults=[*FAULTS, *(REGION_FAULTS if layout else ())],
+        faults=[*FAULTS, *STALLS, *(REGION_FAULTS if layout else ())],
         seed=arguments.seed,
         layout=layout,
     ) as made:

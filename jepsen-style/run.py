@@ -4,6 +4,7 @@
     python jepsen-style/run.py --time 60 --seed 7
     python jepsen-style/run.py --nodes 5 --faults kill-leader,partition-ring --workloads register,effects
     python jepsen-style/run.py --workloads isolation --faults none
+    python jepsen-style/run.py --workloads stalls --faults stall-disk,stall-node,stall-process
     python jepsen-style/run.py --regions 2,2,1 --delays 80,150,200 --faults region-lost,region-cut,region-slow
     python jepsen-style/run.py --partitions 3 --regions 2,2,1 --delays 80,150,200
 
@@ -33,6 +34,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from broken import BREAKS
 from lab.cell import Outcome, Plan, run_cell
 from lab.cluster import cluster
+from lab.faults import STALLS
 from lab.layout import Layout
 from lab.network import LabRefused
 from lab.nodes import NodeTrouble
@@ -52,6 +54,7 @@ from workloads.reads import Reads
 from workloads.register import Register
 from workloads.schedules import Schedules
 from workloads.signals import Signals
+from workloads.stalls import Stalls
 from workloads.timers import Timers
 from workloads.trips import Trips
 from workloads.values import Values
@@ -65,6 +68,8 @@ WORKLOADS: Final = {kind.name: kind for kind in _KINDS}
 REGION_WORKLOADS: Final[dict[str, type[Workload]]] = {
     kind.name: kind for kind in (Values, Placed, Reads, Decisions)
 }
+SEPARATE_WORKLOADS: Final[dict[str, type[Workload]]] = {kind.name: kind for kind in (Isolation, Stalls)}
+"""Workloads that allow no in-doubt write, and so cannot run with all faults."""
 
 
 def workloads_for(layout: Layout | None) -> dict[str, type[Workload]]:
@@ -88,7 +93,7 @@ def one_run(arguments: argparse.Namespace, directory: Path) -> Outcome:
             print(f"left out: {name}: {reason}")
         for name, reason in made.milder.items():
             print(f"milder: {name}: {reason}")
-        kinds = workloads_for(arguments.layout) | {Isolation.name: Isolation}
+        kinds = workloads_for(arguments.layout) | SEPARATE_WORKLOADS
         plan = Plan(
             workloads={name: kinds[name] for name in arguments.workloads},
             faults=[name for name in arguments.faults if name not in made.left_out],
@@ -146,12 +151,14 @@ def read_arguments(given: Sequence[str] | None) -> argparse.Namespace:
         arguments.workloads = known
         return arguments
     names = names_in(
-        parser, "--workloads", arguments.workloads, [*WORKLOADS, *REGION_WORKLOADS, Isolation.name]
+        parser, "--workloads", arguments.workloads, [*WORKLOADS, *REGION_WORKLOADS, *SEPARATE_WORKLOADS]
     )
     if Isolation.name in names and arguments.faults:
         parser.error(
             "--workloads isolation needs --faults none, because a lost node leaves payments in doubt"
         )
+    if Stalls.name in names and (Payments.name in names or not set(arguments.faults) <= STALLS.keys()):
+        parser.error(f"--workloads stalls runs without payments, and only with --faults {','.join(STALLS)}")
     if wrong := [name for name in names if name in REGION_WORKLOADS and name not in known]:
         parser.error(f"--workloads {','.join(wrong)}: there must be several regions, such as --regions 2,2,1")
     arguments.workloads = list(dict.fromkeys([*names, Decisions.name] if Decisions.name in known else names))

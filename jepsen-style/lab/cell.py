@@ -133,6 +133,7 @@ async def _run_workloads(cluster: Cluster, plan: Plan, recorder: Recorder, sink:
         run.regions = {cluster.network.address(host): name for host, name in cluster.network.regions.items()}
         run.working = cluster.layout.working
     field = Field(cluster.network, nodes, recorder, random.Random(plan.seed), cluster.shims, cluster.disks)
+    run.stalls = field.stalls
     possible = [name for name in single(plan.faults) if name not in cluster.left_out]
     workloads = [kind() for kind in plan.workloads.values()]
     access = {"name": "probe", "role": "author", "tenant": "probe"}

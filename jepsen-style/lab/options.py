@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from lab.faults import FAULTS, GONE, MIX, REGION_FAULTS
+from lab.faults import FAULTS, GONE, MIX, REGION_FAULTS, STALLS
 from lab.layout import Layout
 
 
@@ -51,7 +51,7 @@ def faults_of(parser: argparse.ArgumentParser, text: str, layout: Layout | None)
     is_spread = layout is not None and len(layout.names) > 1
     if text == "all":
         return [*FAULTS, MIX, *(name for name in REGION_FAULTS if is_spread and name != GONE)]
-    names = names_in(parser, "--faults", text, [*FAULTS, MIX, *REGION_FAULTS])
+    names = names_in(parser, "--faults", text, [*FAULTS, MIX, *STALLS, *REGION_FAULTS])
     if not is_spread and (wrong := [name for name in names if name in REGION_FAULTS]):
         parser.error(f"--faults {','.join(wrong)}: there must be several regions, such as --regions 2,2,1")
     return names

@@ -1,4 +1,4 @@
-/* Preloaded into one node: its wall clock jumps and drifts, its syncs take long or fail, its disk is full.
+/* Preloaded into one node: its wall clock jumps and drifts, its syncs take long or fail, its disk stalls or is full.
    What is to happen stands in a file that all of its processes map (LAB_SHIM); monotonic time stays as it is. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -17,7 +17,7 @@ struct control {          /* as in shims.py */
     int sync_ms;          /* each sync takes so much longer */
     int sync_errno;       /* and fails with this, if it is not 0 */
     int space_errno;      /* of preallocating and writing past the end */
-    int reserved;
+    int stalled;          /* syncs and positioned writes block while this is not 0 */
 };
 
 static const struct control none;
@@ -63,7 +63,12 @@ time_t time(time_t *result) {
     return at.tv_sec;
 }
 
+static void wait_for_disk(void) {
+    while (control->stalled) usleep(5000);
+}
+
 static int sync_trouble(void) {
+    wait_for_disk();
     if (control->sync_ms) usleep(control->sync_ms * 1000);
     errno = control->sync_errno;
     return control->sync_errno;
@@ -85,9 +90,11 @@ static int no_space(int file, off_t end) {
 }
 
 ssize_t pwrite(int file, const void *bytes, size_t count, off_t offset) {
+    wait_for_disk();
     return no_space(file, offset + (off_t)count) ? -1 : REAL(pwrite)(file, bytes, count, offset);
 }
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    wait_for_disk();
     return no_space(file, offset + (off_t)count) ? -1 : REAL(pwrite64)(file, bytes, count, offset);
 }

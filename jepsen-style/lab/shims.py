@@ -43,6 +43,10 @@ class Shim:
         """Delay every sync by `milliseconds`."""
         self._set(sync_ms=milliseconds)
 
+    def stall(self) -> None:
+        """Block every sync and every positioned write until `heal`."""
+        self._set(stalled=True)
+
     def failing_sync(self) -> None:
         """Make every sync fail, as on a dying disk."""
         self._set(sync_errno=errno.EIO)
@@ -63,6 +67,9 @@ class Shim:
         sync_ms: int = 0,
         sync_errno: int = 0,
         space_errno: int = 0,
+        stalled: bool = False,
     ) -> None:
         self.clocks.append((time.monotonic(), offset_s, drift))
-        _CONTROL.pack_into(self._map, 0, offset_s, drift, time.time(), sync_ms, sync_errno, space_errno, 0)
+        _CONTROL.pack_into(
+            self._map, 0, offset_s, drift, time.time(), sync_ms, sync_errno, space_errno, stalled
+        )

@@ -110,6 +110,8 @@ class Payments:
 
     name = "payments"
     clients = CUSTOMERS + OPERATORS
+    responses = RESPONSES
+    abandoned_share = 0.4
 
     def __init__(self) -> None:
         self._orders: list[Order] = []
@@ -120,7 +122,7 @@ class Payments:
         """Act as a customer or as an operator until the run stops."""
         rng = run.rng(self.name, number)
         if number == 0:
-            self._make_service_unreliable(run)
+            self._set_up_service(run)
         if number < CUSTOMERS:
             await self._place_orders(run, number, rng)
             return
@@ -130,7 +132,7 @@ class Payments:
                     await self._attend_to(run, number, rng.choice(list(self._open.values())), rng)
             await run.pause(rng.uniform(0.05, 0.35))
 
-    def _make_service_unreliable(self, run: Run) -> None:
+    def _set_up_service(self, run: Run) -> None:
         rng, for_other_workloads = run.rng(self.name, "service"), run.ledger.behave
 
         def behave(request: Attempt) -> Behaviour:
@@ -139,27 +141,31 @@ class Payments:
             self._senders[request.name.partition("/")[0]].add(_sender_of(request.key))
             if run.stopping.is_set():
                 return Behaviour()
-            return rng.choices(list(RESPONSES), list(RESPONSES.values()))[0]
+            return rng.choices(list(self.responses), list(self.responses.values()))[0]
 
         run.ledger.behave = behave
 
     async def _place_orders(self, run: Run, number: int, rng: random.Random) -> None:
         for index, policy in enumerate(POLICIES):
-            await run.register(f"lab_fulfil_{index}", child_workflow(policy), rng)
+            await run.register(f"lab_fulfil_{index}", self._adapt(child_workflow(policy), run, rng), rng)
         count = 0
         while not run.stopping.is_set():
             if len(self._open) < OPEN_ORDERS_MAX:
                 count += 1
                 key = f"order{number}.{count}"
-                body = {"workflow": parent_workflow(run.ledger.url(key), rng)}
+                body = {"workflow": self._adapt(parent_workflow(run.ledger.url(key), rng), run, rng)}
                 execution_id = await run.start(self.name, number, key, body, rng)
                 if execution_id is None:
                     return
-                is_abandoned = rng.random() < 0.4
+                is_abandoned = rng.random() < self.abandoned_share
                 order = Order(key, execution_id, is_abandoned, rng.randint(1, 2) if is_abandoned else 8)
                 self._orders.append(order)
                 self._open[key] = order
             await run.pause(rng.uniform(0.3, 1.2))
+
+    def _adapt(self, workflow: dict[str, Any], run: Run, rng: random.Random) -> dict[str, Any]:
+        """Return the workflow to use for a generated one. A subclass may change it."""
+        return workflow
 
     async def _attend_to(self, run: Run, number: int, order: Order, rng: random.Random) -> None:
         """Send at most one request. Another operator may act on the same order at the same time."""
@@ -233,8 +239,9 @@ class Payments:
     async def _record_end(self, run: Run, order: Order) -> None:
         end: dict[str, Any] = {"key": order.key, "id": order.execution_id, "abandoned": order.is_abandoned}
         try:
-            snapshot = await self._read(run, order)
+            # In this order, a late result that arrives between the two reads is in at least one of them.
             why = await run.ask("GET", f"/v1/executions/{order.execution_id}/why")
+            snapshot = await self._read(run, order)
         except (ApiFailed, Unknown) as error:
             run.record.write(self.name, "end", **end, status="unreadable", error=str(error)[:300])
             return
@@ -249,7 +256,7 @@ class Payments:
                 [_write_name(step["id"], step["path"]), execution["id"]]
                 for execution in snapshot.executions
                 for step in execution["steps"]
-                if step["type"] == "http" and step["status"] == "completed"
+                if step["type"] == "http" and _has_succeeded(step)
             ],
             in_doubt=[
                 [_write_name(write["step"], write["path"]), write["key"]]
@@ -321,6 +328,12 @@ def _effects(events: list[Event]) -> dict[str, dict[str, list[str]]]:
         if event["type"] == "request" and event["applied"]:
             found[event["key"]].setdefault(event["write"], []).append(event["idempotency_key"])
     return found
+
+
+def _has_succeeded(step: dict[str, Any]) -> bool:
+    """Return whether the step has completed, or a lost worker has reported its success after it had failed."""
+    late = step.get("late_result")
+    return bool(step["status"] == "completed" or (late is not None and late["error"] is None))
 
 
 def _is_of_an_order(name: str) -> bool:

@@ -22,6 +22,7 @@ MIX = (
 PARTITIONS_AND_KILLS = (
     "partition-halves,partition-leader,partition-workers,kill-leader,kill-random,kill-worker"
 )
+STALLS = "stall-disk,stall-node,stall-process"
 
 REGIONS = "--regions 2,2,1 --delays 80,150,200"
 OF_REGIONS = "region-lost,region-cut,region-slow"
@@ -50,6 +51,14 @@ def test_no_payment_is_in_doubt_beside_steps_that_time_out_block_leak_and_crash(
     seed, time_s, nodes = (fresh_seed(), 120, 3) if ENDURANCE else (1, 20, 1)
     options = f"--workloads isolation --faults none --nodes {nodes} --workers 0 --time {time_s} --seed {seed}"
     done = run(tmp_path / "run", *options.split())
+    assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
+
+
+@pytest.mark.timeout(900)
+def test_no_payment_is_in_doubt_after_stalled_disks_and_pauses(tmp_path: Path) -> None:
+    seed, time_s = (fresh_seed(), 300) if ENDURANCE else (202, 28)
+    options = f"--workloads stalls --faults {STALLS} --workers 0 --time {time_s} --seed {seed}"
+    done = run(tmp_path / "run", *options.split(), timeout_s=time_s + 300)
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"
 
 

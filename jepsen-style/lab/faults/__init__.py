@@ -9,6 +9,7 @@ connected.
 - `network.py`: partitions and degraded networks
 - `processes.py`: kills, pauses, and restarts
 - `disks.py`: disks, power, and clocks
+- `stalls.py`: stalled disks and pauses of up to 10 s
 - `members.py`: nodes that join and leave
 - `regions.py`: faults of a whole region
 """
@@ -21,7 +22,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from lab.faults import disks, members, network, processes, regions
+from lab.faults import disks, members, network, processes, regions, stalls
 from lab.faults.field import Fault, Field
 
 MOST: Final = 50
@@ -77,13 +78,19 @@ REGION_FAULTS: Final[dict[str, Kind]] = {
     "region-slow": Kind(regions.region_slow, "network", 0),
     GONE: Kind(regions.region_gone, "processes", MOST),
 }
-KINDS: Final = FAULTS | REGION_FAULTS
+STALLS: Final[dict[str, Kind]] = {
+    "stall-disk": Kind(stalls.stall_disk, "disks", ALL),
+    "stall-node": Kind(stalls.stall_node, "processes", 1),
+    "stall-process": Kind(stalls.stall_process, "processes", 1),
+}
+"""Faults that must leave no write in doubt. They run only if they are named."""
+KINDS: Final = FAULTS | STALLS | REGION_FAULTS
 AFTER_GONE: Final = frozenset(
     {"region-slow", "slow-network", "lossy-network", "reordered-network", "garbage", "clocks", "slow-disk"}
 )
 """Faults that take down no voter. Only these may follow a permanent region loss, which leaves a bare majority."""
 MIX: Final = "two-at-a-time"
-NEED_SHIM: Final = frozenset({"clocks", "clock-one", "slow-disk", "full-disk", "failing-disk"})
+NEED_SHIM: Final = frozenset({"clocks", "clock-one", "slow-disk", "stall-disk", "full-disk", "failing-disk"})
 NEED_DISKS: Final = frozenset({"power-one", "power-all"})
 LIKE_DISKS: Final = frozenset({"region-lost", GONE})
 """Faults that use lab disks if there are any, and otherwise only kill the nodes."""
@@ -136,6 +143,7 @@ __all__ = [
     "NEED_DISKS",
     "NEED_SHIM",
     "REGION_FAULTS",
+    "STALLS",
     "Field",
     "pairs",
     "single",

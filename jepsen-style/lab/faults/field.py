@@ -34,6 +34,7 @@ class Field:
     shims: Mapping[int, Shim]
     disks: Mapping[int, Disk]
     hold_s: tuple[float, float] = (1.0, 4.0)
+    stalls: list[tuple[str, float]] = field(default_factory=list)  # (IP address, monotonic start time)
     _locks: dict[int, asyncio.Lock] = field(default_factory=dict)
 
     def note(self, text: str) -> None:
@@ -89,7 +90,7 @@ class Field:
         node.kill()
         old = node.id
         self.join(node)
-        self.ask_others(node, "DELETE", f"/v1/cluster/members/{old}?force=1")
+        self.ask_others(node, "DELETE", f"/v1/cluster/members/{old}?force=1&reduce_fault_tolerance=1")
 
     def join(self, node: Node, *options: str) -> None:
         """Join a new node with an empty data directory on this host, and wait until it is ready."""
@@ -107,7 +108,7 @@ class Field:
 
     def leave(self, node: Node) -> None:
         """Ask the node to leave the cluster, and wait for it to exit. Raises `NodeTrouble`."""
-        node.ask("POST", "/v1/cluster/leave", {}, timeout_s=30)
+        node.ask("POST", "/v1/cluster/leave", {"reduce_fault_tolerance": True}, timeout_s=30)
         wait_until(lambda: not node.runs, LEAVE_S, f"node {node.host} was asked to leave and is there", node)
         if node.process is not None and node.process.returncode:
             raise NodeTrouble(f"node {node.host} left with {node.process.returncode}:\n{node.log_end()}")

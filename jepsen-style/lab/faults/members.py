@@ -53,11 +53,15 @@ async def leave_node(field: Field) -> None:
 
 
 async def drain_node(field: Field) -> None:
-    """Drain a member, so that it gets no new tasks and gives up its vote and leadership. Then undo the drain."""
+    """Drain a member, so that it gets no new tasks and gives up leadership, and in half of the cases its vote.
+
+    Then undo the drain.
+    """
     node = field.rng.choice([await field.leader(), field.rng.choice(field.nodes.all)])
     async with field.alone(node):
         field.note(f"drain: node {node.host}")
         path = f"/v1/cluster/members/{node.id}/drain"
-        await asyncio.to_thread(field.ask_others, node, "POST", path, {"on": True})
+        body = {"give_up_vote": field.rng.random() < 0.5, "reduce_fault_tolerance": True}
+        await asyncio.to_thread(field.ask_others, node, "POST", path, body)
         await field.hold()
         await asyncio.to_thread(field.ask_others, node, "POST", path, {"on": False})

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from workloads.base import Event
 from workloads.payments import Payments
+from workloads.stalls import Stalls
 from workloads.verdicts import judge, word
 
 START = {"type": "ok", "f": "start", "key": "order1", "value": "parent"}
@@ -82,3 +83,18 @@ def test_a_run_passes_only_if_a_child_was_retried(outcome: str, action: str, ver
 def test_a_run_without_a_completed_order_does_not_pass() -> None:
     history = [START, {"type": "ok", "f": "retry-child", "key": "order1"}, end("failed")]
     assert word(judge(Payments, history)) == "UNKNOWN"
+
+
+@pytest.mark.parametrize(
+    ("events", "verdict"),
+    [
+        ([*EFFECTS, COMPLETED, {"type": "stalled"}], "held"),
+        ([*EFFECTS, COMPLETED], "UNKNOWN"),
+        (VALID["an effect in doubt"], "BROKEN"),
+        (VALID["a write in doubt without an effect"], "BROKEN"),
+        (INVALID["a completed order in doubt"], "BROKEN"),
+        (INVALID["a second charge under a new key"], "BROKEN"),
+    ],
+)
+def test_under_stalls_no_write_may_be_in_doubt(events: list[Event], verdict: str) -> None:
+    assert word(judge(Stalls, [START, *events])) == verdict

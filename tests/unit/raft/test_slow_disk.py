@@ -122,6 +122,6 @@ def test_the_leader_stays_if_the_others_cannot_elect_one_without_it(stored_the_e
 def test_distant_voters_are_not_mistaken_for_slow_ones() -> None:
     group = Group()
     group.first.core.round_trip_s = 0.5
-    group.sync_s = lambda node: 2.0 if node is group.first else 0.45  # The leader sees only the delay.
+    group.sync_s = lambda node: 1.0 if node is group.first else 0.45  # The leader sees only the delay.
     group.write_for(6)
     assert [reporter for _, reporter, _ in group.reports] == [group.first.name]
