@@ -258,7 +258,7 @@ def with_interval_start(text: bytes, now: float, known: bytes | None = None) -> 
     if "every" not in when or "from" in when:
         return text
     before = msgspec_json.decode(known)["when"] if known is not None else {}
-    if before.get("every") == when["every"] and before.get("zone") == when.get("zone"):
+    if "from" in before and before.get("every") == when["every"] and before.get("zone") == when.get("zone"):
         when["from"] = before["from"]
     else:
         try:
