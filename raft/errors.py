@@ -10,7 +10,7 @@
     ├── Unavailable          definite: no leader confirmed a read in time
     ├── Stopped              definite: the node is closed, or stopped after a fatal error (its cause)
     ├── StorageFailed        fatal: a write or sync failed, or the data on disk cannot be trusted
-    │   └── JournalDamaged, SnapshotDamaged, LogWentBack
+    │   └── JournalDamaged, SnapshotDamaged, LogWentBack, NodeIdDamaged
     ├── EntryUnknown         fatal: this version does not support the kind of an entry
     ├── DataDirectoryLocked  definite: another process has locked the data directory (in files.py)
     └── SettingsInvalid      a setting is out of range or contradicts another
@@ -111,8 +111,14 @@ class JournalDamaged(StorageFailed):
     code = "journal_damaged"
 
 
+class NodeIdDamaged(StorageFailed):
+    """The file that stores the node's id is unreadable."""
+
+    code = "node_id_damaged"
+
+
 class LogWentBack(StorageFailed):
-    """The log lacks entries that this node has acknowledged to the leader.
+    """The log lacks entries that this node has applied, or has acknowledged to the leader.
 
     Either the data directory is an older copy, or the disk has lost synced data.
     """

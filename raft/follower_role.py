@@ -116,8 +116,7 @@ def on_heartbeat(core: Core, now: float, sender: str, message: Heartbeat) -> Non
             raise LogWentBack(
                 f"the log of {core.node_id} ends at entry {core.log.last_index}, but the node has "
                 f"acknowledged entry {message.commit} in this term. The data directory was replaced by an "
-                "older copy, or the disk has lost synced data. Do not restart the node: remove it from the "
-                "cluster, move the directory away, and join as a new node"
+                "older copy, or the disk has lost synced data. Do not restart the node with this directory"
             )
         if core.log.matches(message.commit, message.commit_term):
             core._verified = max(core._verified, message.commit)

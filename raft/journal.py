@@ -48,11 +48,6 @@ _READ_AHEAD_BYTES = 4096
 _NOTHING_CACHED = 1 << 63  # above any index, while the journal is being recovered
 _first_index = attrgetter("first")
 
-_RECOVERY_ADVICE = (
-    "The node cannot start, because entries that it acknowledged may be missing. If the other voters are "
-    "healthy, move this node's data directory away and join as a new node. Otherwise, restore from a backup."
-)
-
 
 @dataclass(frozen=True, slots=True)
 class JournalSettings:
@@ -928,7 +923,8 @@ class FileJournal:
 
     def _corruption_error(self, path: str, offset: int, reason: str) -> JournalDamaged:
         return JournalDamaged(
-            f"the journal file {path} is damaged at byte {offset}: {reason}. {_RECOVERY_ADVICE}"
+            f"the journal file {path} is damaged at byte {offset}: {reason}. Entries that the node has "
+            "acknowledged may be missing"
         )
 
     def _path(self, name: str) -> str:

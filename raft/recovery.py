@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from raft.core import Core
-from raft.errors import SettingsInvalid, StorageFailed
+from raft.errors import LogWentBack, NodeIdDamaged, SettingsInvalid, SnapshotDamaged
 from raft.log import Log, decode_config, encode_config
 from raft.machine import StateMachine
 from raft.settings import Settings
@@ -27,7 +27,7 @@ def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incom
     """Return the directory's node id. On first use, create the id and store it durably.
 
     Raises `SettingsInvalid` if the directory is only partially initialized, or if the id is invalid or differs from
-    `node_id`.
+    `node_id`. Raises `NodeIdDamaged` if the stored id is unreadable.
     """
     unfinished = directory / INCOMPLETE_MARKER
     if not may_be_incomplete and unfinished.exists():
@@ -37,10 +37,7 @@ def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incom
     if path.exists():
         known = path.read_bytes().decode("utf-8", "replace").strip()
         if not known or "\ufffd" in known or len(known.encode()) > _NODE_ID_BYTES_MAX:
-            raise SettingsInvalid(
-                f"the file {path}, which stores this node's id, is damaged; restore it, or move the data "
-                "directory away and join as a new node"
-            )
+            raise NodeIdDamaged(f"the file {path}, which stores this node's id, is damaged")
         if node_id is not None and node_id != known:
             raise SettingsInvalid(
                 f"the data directory {directory} belongs to node {known}, not to {node_id}; each node needs "
@@ -98,12 +95,12 @@ def reconcile_journal(journal: Journal, snapshots: SnapshotStore) -> None:
     latest = snapshots.latest()
     if latest is None:
         if journal.base_index:
-            raise StorageFailed(
+            raise SnapshotDamaged(
                 f"the log starts at {journal.base_index + 1}, but no snapshot covers the earlier entries"
             )
         return
     if latest.index < journal.base_index:
-        raise StorageFailed(
+        raise SnapshotDamaged(
             f"the log starts at {journal.base_index + 1}, but the newest readable snapshot ends at {latest.index}"
         )
     if latest.index <= journal.last_index:
@@ -124,9 +121,9 @@ def restore_state_machine(journal: Journal, snapshots: SnapshotStore, machine: S
         machine.restore(latest.index, latest.term, snapshots.chunks(latest))
         applied = latest.index
     if applied > journal.last_index:
-        raise StorageFailed(
-            f"the state machine has applied entry {applied}, but the log ends at {journal.last_index}: they "
-            "come from different nodes or different points in time"
+        raise LogWentBack(
+            f"the state machine has applied entry {applied}, but the log ends at {journal.last_index}: the end of "
+            "the log is damaged, or the files come from different nodes or different points in time"
         )
     return applied
 

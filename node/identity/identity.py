@@ -71,6 +71,11 @@ class IdentityDamaged(ThaiyyalError):
     code = "identity_damaged"
     definite = True
 
+    def __init__(self, message: str, *, replaceable: Path | None = None) -> None:
+        """Create the error. `replaceable` is a damaged file that the node can fetch from another voter."""
+        super().__init__(message)
+        self.replaceable = replaceable
+
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
@@ -123,7 +128,7 @@ def load_identity(data_dir: Path) -> NodeIdentity | None:
     if not directory.exists():
         return None
     try:
-        cluster = msgspec.json.decode(_read(directory / "cluster.json"), type=_ClusterFile)
+        cluster = _cluster_file_of(_read(directory / "cluster.json"))
         ca_cert, *also_trusted = _authorities_of(_read(directory / "ca.crt"))
         node_cert, *chain = _certificates_of(_read(directory / "node.crt"), "node.crt")
         identity = NodeIdentity(
@@ -140,9 +145,7 @@ def load_identity(data_dir: Path) -> NodeIdentity | None:
         check_identity(identity)
     except (ValueError, OSError) as error:
         raise IdentityDamaged(
-            f"the identity in {directory} is damaged: {error}. Restore the directory from a copy. "
-            "Alternatively, remove this node from the cluster, move its data directory away, and join again "
-            "as a new node"
+            f"the identity in {directory} is damaged: {error}. If you have a copy of that folder, restore it"
         ) from error
     if (data_dir / "security.joining").exists():
         forget_pending_keys(data_dir)  # left by a join that was killed just after it succeeded
@@ -260,8 +263,9 @@ def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
             raise ValueError("it contains no key")
     except (ValueError, OSError, AuthorityInvalid) as error:
         raise IdentityDamaged(
-            f"the CA key in {directory / 'ca.key'} is damaged: {error}. Remove the file, and the node will "
-            "fetch the key from another voter. If this was the only voter, restore the file from a copy"
+            f"the CA key in {directory / 'ca.key'} is damaged: {error}. If this was the only voter, restore "
+            "the file from a copy",
+            replaceable=directory / "ca.key",
         ) from error
     wanted = ca_cert or authorities[0]
     return next((key for key in keys if _belong_together(wanted, key)), None)
@@ -350,6 +354,13 @@ def _certificate_of(pem: bytes, name: str) -> x509.Certificate:
         return read_certificate(pem)
     except ValueError as error:
         raise ValueError(f"{name} is not a certificate: {error}") from error
+
+
+def _cluster_file_of(text: bytes) -> _ClusterFile:
+    try:
+        return msgspec.json.decode(text, type=_ClusterFile)
+    except ValueError as error:
+        raise ValueError(f"cluster.json is invalid: {error}") from error
 
 
 def _authorities_of(pem: bytes) -> list[bytes]:

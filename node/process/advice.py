@@ -134,10 +134,17 @@ def _rejoin(state: NotReadyState) -> tuple[str, ...]:
     """Return the commands that replace a former member with a new node on the same machine."""
     # Prefer an address that responded.
     address = next(iter((*state.foreign, *state.refused_at, *state.places)), _ADDRESS_PLACEHOLDER)
+    return rejoin_commands(state.command, state.data_dir, state.node_id, address)
+
+
+def rejoin_commands(
+    command: StartCommand, data_dir: Path, suffix: str, address: str = _ADDRESS_PLACEHOLDER
+) -> tuple[str, ...]:
+    """Return the commands that rename the data directory with `suffix`, and join as a new node."""
     return (
-        state.command.subcommand("cluster", "tokens", "create"),
-        _move(state.data_dir, state.node_id),
-        state.command.with_options(join=address, token=TOKEN_PLACEHOLDER),
+        command.subcommand("cluster", "tokens", "create"),
+        _move(data_dir, suffix),
+        command.with_options(join=address, token=TOKEN_PLACEHOLDER),
     )
 
 

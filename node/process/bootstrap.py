@@ -267,9 +267,8 @@ def check_log(data_dir: Path, node_id: str, marker: Path) -> None:
         return
     raise LogLost(
         f"the data directory {data_dir} belongs to node {node_id}, but its log (raft/) is missing. Without "
-        "the log, the node's vote could discard writes that it has acknowledged. Restore the directory; or "
-        f"remove the node (run `thaiyyal-node cluster remove {node_id}` on another node), move the whole "
-        "directory away and join as a new node"
+        "the log, the node's vote could discard writes that it has acknowledged. If you have moved that "
+        "folder, move it back"
     )
 
 

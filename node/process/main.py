@@ -14,6 +14,8 @@ from typing import Final
 import uvloop
 
 from node.event_loop import EventLoop
+from node.process.damage import repair_advice
+from node.process.failures import FailureRemedy, PeerFailed
 from node.process.peer import Peer
 from node.process.service_manager import ServiceManager
 from node.process.settings import NodeSettings
@@ -34,7 +36,12 @@ def run_peer(settings: NodeSettings, *, on_reload: Callable[[], None] = lambda: 
     if settings.master_keys is not None:
         keep_memory_private()
     manager = ServiceManager(os.environ)
-    uvloop.run(_run(settings, manager, on_reload), loop_factory=EventLoop)
+    try:
+        uvloop.run(_run(settings, manager, on_reload), loop_factory=EventLoop)
+    except PeerFailed as error:
+        if advice := repair_advice(error, settings):
+            raise PeerFailed(f"{error}\n{advice}", FailureRemedy.DATA) from error
+        raise
 
 
 def _raise_open_file_limit() -> None:

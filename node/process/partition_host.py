@@ -24,7 +24,8 @@ from node.cluster.partitions.local import FOLDER, partition_dir
 from node.language.steps.base import StepType
 from node.process.assembly import NodeAssembly
 from node.process.bootstrap import check_log, log_marker
-from node.process.failures import FailureRemedy, explain_start_failure
+from node.process.damage import repair_advice
+from node.process.failures import explain_start_failure
 from node.process.lifecycle import NodeLifecycle
 from node.process.settings import NodeSettings
 from node.process.threads import PartitionThreads
@@ -202,11 +203,8 @@ class PartitionHost:
     def _report_failure(self, partition: Partition, settings: NodeSettings, error: Exception) -> str:
         failure = explain_start_failure(error, settings)
         what_to_do = "The node tries to start it again, and its other partitions keep running."
-        if failure is not None and failure.remedy is FailureRemedy.DATA:
-            what_to_do += (
-                f" If the files in {settings.data_dir} cannot be repaired, run `thaiyyal-node cluster remove "
-                f"{self._default.links.node_id}` on another node, and join again with an empty data directory."
-            )
+        if advice := repair_advice(error, self._default.settings, settings.data_dir):
+            what_to_do += f" {advice}"
         log.error(
             "a partition has failed on this node: %s",
             failure or repr(error),

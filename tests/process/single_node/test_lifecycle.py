@@ -163,8 +163,9 @@ def test_a_damaged_log_stops_the_node_with_a_one_line_error(tmp_path: Path) -> N
         segment.write_bytes(content)
         process.launch()
         assert process.wait() == 6
-        last = process.log_text().splitlines()[-1]
-        assert last.startswith("Error: ")
+        error = process.log_text().rpartition("\nError: ")[2]
+        assert str(segment) in error.splitlines()[0]
+        assert f"cluster remove {(tmp_path / 'data' / 'node_id').read_text().strip()}" in error
         assert "Traceback" not in process.log_text()
 
 

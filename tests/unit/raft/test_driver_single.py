@@ -14,6 +14,7 @@ from raft.effects import ReadSnapshot
 from raft.errors import (
     CommandTooLarge,
     MembershipRefused,
+    NodeIdDamaged,
     OutcomeUnknown,
     Overloaded,
     SettingsInvalid,
@@ -243,7 +244,7 @@ async def test_a_damaged_node_id_is_named(tmp_path: Path, damage: bytes) -> None
     raft = await Raft.open(data_dir=tmp_path, state_machine=Recorder(), node_id="n1")
     await raft.close()
     (tmp_path / "raft" / "node_id").write_bytes(damage)
-    with pytest.raises(SettingsInvalid, check=transcribed("node_id")):
+    with pytest.raises(NodeIdDamaged, check=transcribed("node_id")):
         await Raft.open(data_dir=tmp_path, state_machine=Recorder())
 
 

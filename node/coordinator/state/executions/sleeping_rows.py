@@ -14,6 +14,7 @@ import sqlite3
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -21,7 +22,7 @@ import msgspec
 
 from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.sleep import SleepGroup, tag_hashes
-from node.coordinator.state.store.sqlite import StoreDamaged
+from node.coordinator.state.store.sqlite import StoreCorrupt, StoreDamaged
 from node.coordinator.state.tables import Columns, SqliteTable, SqlReader, encode
 from node.errors import Unavailable
 
@@ -99,6 +100,7 @@ class SleepingRows:
     """Reads the sleeping executions of one state, and tracks which of their rows are outdated."""
 
     def __init__(self) -> None:
+        self._path = Path("live.db")
         self.count = 0
         self.held = 0
         """The bytes of values in the sleeping executions."""
@@ -116,9 +118,9 @@ class SleepingRows:
         self._in_use: WeakValueDictionary[str, Execution] = WeakValueDictionary()
         """The sleeping executions that some code still refers to. Reusing them gives each execution one object."""
 
-    def load(self, reader: SqlReader, groups: Iterable[Columns]) -> None:
-        """Load the rows of `SLEEPING_GROUPS`."""
-        self.reader = reader
+    def load(self, path: Path, reader: SqlReader, groups: Iterable[Columns]) -> None:
+        """Load the rows of `SLEEPING_GROUPS` from the file at `path`."""
+        self._path, self.reader = path, reader
         for id, executions, held, row in groups:
             totals = _Totals(id, decode_group(row), 0, executions, held)
             self._by_group[totals.group] = self._by_id[id] = totals
@@ -242,10 +244,7 @@ class SleepingRows:
         return x
 
     def _damaged(self, reason: str) -> StoreDamaged:
-        self.damage = StoreDamaged(
-            f"a sleeping execution cannot be read from live.db ({reason}); check the disk. If the file is damaged, "
-            "rejoin as a new node, or restore a backup"
-        )
+        self.damage = StoreCorrupt(self._path, f"a sleeping execution cannot be read ({reason})")
         return self.damage
 
     # ---- Waking and flushing -------------------------------------------------------------------------------

@@ -30,7 +30,14 @@ from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import EXECUTIONS, State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live_reader import LiveReader
-from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
+from node.coordinator.state.store.sqlite import (
+    StoreCorrupt,
+    StoreDamaged,
+    insert_rows,
+    naming_damage,
+    open_database,
+    open_reader,
+)
 from node.coordinator.state.tables import OnDiskRows, SqliteTable
 from node.feature_levels import BASE_LEVEL
 from node.tenants import key_of
@@ -83,6 +90,10 @@ class LiveStore:
 
         Raises `LevelUnknown` or `StoreDamaged`.
         """
+        with naming_damage(self._path):
+            return self._load()
+
+    def _load(self) -> tuple[State, int, int]:
         found = self._connection.execute("SELECT level FROM level").fetchone()
         level = found[0] if found else BASE_LEVEL
         check_level_supported(level, self._level)  # before anything is read that this version may not know
@@ -94,7 +105,9 @@ class LiveStore:
         self._sleeping = state.executions.sleeping
         meta = self._connection.execute(_META.select).fetchone()
         try:
-            self._sleeping.load(self.reader.read, self._connection.execute(SLEEPING_GROUPS.select))
+            self._sleeping.load(
+                self._path, self.reader.read, self._connection.execute(SLEEPING_GROUPS.select)
+            )
             if meta is None:
                 return state, 0, 0
             _, index, term, state.now, state.accepted, limits = meta
@@ -105,9 +118,7 @@ class LiveStore:
             for _, row in self._connection.execute(EXECUTIONS.select):
                 state.add_loaded(decode_execution(row))
         except (msgspec.DecodeError, KeyError, ValueError) as error:
-            raise StoreDamaged(
-                f"{self._path} contains data that this version cannot read: {error}"
-            ) from error
+            raise StoreCorrupt(self._path, f"this version cannot read its data ({error})") from error
         if missing := missing_tables(state):
             raise self._missing_feature_error(missing[0])
         return state, index, term

@@ -7,9 +7,10 @@ Every statement must work on `VERSION_MIN`, which has no `RETURNING`, `iif`, `UP
 from __future__ import annotations
 
 import os
+import shlex
 import sqlite3
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from itertools import chain
 from operator import itemgetter
 from pathlib import Path
@@ -25,10 +26,46 @@ _BYTES_AT_ONCE: Final = 512 * 1024  # a compiled statement keeps a copy of its l
 
 
 class StoreDamaged(ThaiyyalError):
-    """Raised when a store's file is unusable. The message names the file and the remedy."""
+    """Raised when a store's file is unusable. The message names the file."""
 
     code = "store_damaged"
     definite = True
+
+
+class StoreCorrupt(StoreDamaged):
+    """Raised when the contents of a store's file are damaged. node/process/damage.py adds the remedy."""
+
+    code = "store_corrupt"
+
+    def __init__(self, path: Path, reason: object) -> None:
+        super().__init__(f"{path} is damaged: {reason}")
+        self.path = path
+
+
+def replacement_advice(path: Path) -> str:
+    """Return the steps that repair a damaged file whose contents a node can fetch from the other voters."""
+    saved = shlex.quote(f"{path.parent}.damaged")
+    return (
+        "Stop the node, move the file away with this command, and start the node again. It then fetches the file's "
+        "contents from the other voters. If there are none, those contents are lost, unless you restore a backup:"
+        f"\n    mkdir -p -m 700 {saved} && mv {shlex.quote(str(path))}* {saved}"
+    )
+
+
+def is_corruption(error: BaseException) -> bool:
+    """Return whether this is SQLite's error for a damaged file. Its subclasses mean other problems."""
+    return type(error) is sqlite3.DatabaseError
+
+
+@contextmanager
+def naming_damage(path: Path) -> Iterator[None]:
+    """Replace SQLite's error for a damaged file, which does not name the file, with `StoreCorrupt`."""
+    try:
+        yield
+    except sqlite3.DatabaseError as error:
+        if is_corruption(error):
+            raise StoreCorrupt(path, error) from error
+        raise
 
 
 class SqliteUnsupported(ThaiyyalError):
@@ -85,9 +122,7 @@ def open_database(
         connection.close()
         if isinstance(error, sqlite3.OperationalError):
             raise
-        raise StoreDamaged(
-            f"{path} is not a usable database: {error}; restore it, or rejoin as a new node"
-        ) from error
+        raise StoreCorrupt(path, error) from error
     except BaseException:
         connection.close()
         raise

@@ -40,6 +40,7 @@ from node.coordinator.state.store.recording_rows import RecordingsGap, Recording
 from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
 from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, RetentionExemptions
+from node.coordinator.state.store.sqlite import is_corruption, naming_damage, replacement_advice
 from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
 from node.feature_levels import RECORDING_LEVEL
@@ -84,13 +85,15 @@ class Stores:
         """Open or create the files. Raises `sqlite3.Error` or `StoreDamaged`."""
         self._directory = directory
         self._settings = settings
+        self.damaged_file: Path | None = None
+        """A file in which a read has found damage that does not stop the node."""
         self._threads: list[_Thread] = []
         if run_blocking is None:
             self._threads = [_Thread("store-writer"), _Thread("history-reader")]
             self._write, self._read = self._threads[0], self._threads[1]
         else:
             self._write = self._read = run_blocking  # type: ignore[assignment]
-        with contextlib.ExitStack() as opened:
+        with contextlib.ExitStack() as opened, naming_damage(directory / "history.db"):
             self._live = LiveStore(directory / "live.db", schema, level=settings.feature_level)
             opened.callback(self._live.close)
             self._history = HistoryStore(
@@ -259,7 +262,20 @@ class Stores:
         """Run a query on history.db in its thread. Raises `Unavailable` if a new tenant's rows stay unwritten."""
         if self._readable_from > self._history.applied_index:
             await self._wait_readable()
-        return await self._read(lambda: query(self._reader))
+        try:
+            return await self._read(lambda: query(self._reader))
+        except sqlite3.DatabaseError as error:
+            if is_corruption(error) and self.damaged_file is None:
+                path = self.damaged_file = self._history.path.absolute()
+                log.error(
+                    "a file is damaged, so some ended executions cannot be read on this node",
+                    extra={
+                        "event": "coordinator.store_damaged",
+                        "file": str(path),
+                        "what_to_do": replacement_advice(path),
+                    },
+                )
+            raise
 
     # ---- tenants that move -------------------------------------------------------------------------------------
 
@@ -542,8 +558,10 @@ class Stores:
     def _write_job(self, job: FlushJob) -> None:
         with self._write_lock:
             if self._job is job and not job.is_written:  # already written if an earlier caller was cancelled
-                self._history.write(job)
-                self._live.write(job)
+                with naming_damage(self._history.path):
+                    self._history.write(job)
+                with naming_damage(self._directory / "live.db"):
+                    self._live.write(job)
                 job.is_written = True
                 self._measure_space()
 

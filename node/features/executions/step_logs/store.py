@@ -22,7 +22,7 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.interface.sqlite import empty_wal, open_database, rebuild
+from node.coordinator.interface.sqlite import empty_wal, naming_damage, open_database, rebuild
 from node.features.executions.step_logs.lines import (
     REFUSALS_SUFFIX,
     MovedStepLogs,
@@ -90,9 +90,9 @@ class StepLogStore:
         self._connection = open_database(path, _SCHEMA, version=_FORMAT)
         self._connection.execute("PRAGMA synchronous=NORMAL")  # Step logs have no durability guarantee.
         self._exempt_cursor = ""  # Exempt executions are rechecked round-robin.
-        self.bytes: int = self._connection.execute(
-            "SELECT coalesce(sum(bytes), 0) FROM executions"
-        ).fetchone()[0]
+        with naming_damage(path):
+            total = self._connection.execute("SELECT coalesce(sum(bytes), 0) FROM executions").fetchone()
+        self.bytes: int = total[0]
         if is_new:
             self.set_coverage(StepLogCoverage(since=inf))
 
