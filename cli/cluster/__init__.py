@@ -1,5 +1,4 @@
 """Commands for cluster status, membership, join tokens and certificates. Start with commands/status.py.
 
 member_output.py      the table of members, and the fault tolerance line
-removal_warnings.py   warns if removing a voter reduces region fault tolerance
 """

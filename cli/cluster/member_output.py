@@ -134,6 +134,11 @@ def short_ids(ids: Sequence[str]) -> dict[str, str]:
     return {node_id: node_id for node_id in ids}
 
 
+def is_regional_voter(member: Member | None) -> bool:
+    """Return whether the member is a voter that has a region."""
+    return member is not None and bool(member.region) and member.vote in ("leader", "voter")
+
+
 def vote_text(member: Member) -> str:
     """Return the VOTE cell, showing the API's `none` as `worker`."""
     return "worker" if member.vote == "none" else member.vote

@@ -1,4 +1,4 @@
-"""Asks for the consent that a node requires before it repeats a write, removes rules or erases data."""
+"""Asks for the consent that a node requires before a dangerous change, such as repeating a write or erasing data."""
 
 from __future__ import annotations
 

@@ -6,7 +6,6 @@ All I/O is in `gather`. `examine` is a pure function from `HealthFacts` to findi
 from __future__ import annotations
 
 import asyncio
-import shutil
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from cli.doctor import (
     audit_checks,
     audit_stream_checks,
     blocker_checks,
+    member_checks,
     partition_checks,
     region_checks,
     step_checks,
@@ -32,6 +32,8 @@ from cli.regions.output import name_text
 from cli.templates import origins
 from cli.ui.output import abbreviate_list, one_line
 from cli.ui.wait_notices import explained_waits
+from node.cluster.membership.observer import CLOCK_SKEW_S
+from node.features.cluster.health.problems import CERTIFICATE_LEFT_WARN_S, LAG_ENTRIES_WARN
 from thaiyyal.api.approvals.decisions import ChangeRequest
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.api.integrations.packages import Package
@@ -42,14 +44,8 @@ from thaiyyal.api.triggers.schedules import Calendar
 from thaiyyal.api.workflows.releases import VersionProblems
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 
-clock_off_warn_s: Final = 2.0  # Matches `cluster members`. A busy node's message may be a second late.
-certificate_left_warn: Final = timedelta(days=5)  # One sixth of the default lifetime.
-lag_entries_warn: Final = 10_000
 calendar_left_warn: Final = timedelta(days=60)  # Leaves time to obtain the next dates.
 sync_warn_s: Final = 0.02  # Typical of a spinning disk. An SSD takes 1 ms or less.
-disk_free_warn_bytes: Final = 2 * 1024**3
-disk_free_fail_bytes: Final = 256 * 1024**2
-disk_free_warn_fraction: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +83,7 @@ class HealthFacts:
     encryption: Mapping[str, Any] | None = None
     streams: Sequence[Mapping[str, Any]] = ()  # Audit streams.
     analytics: analytics_health.AnalyticsHealth = field(default_factory=analytics_health.AnalyticsHealth)
-    disk: tuple[int, int] | None = None  # (free, total) bytes, if the data directory is local.
+    health: member_checks.Health = ()
 
 
 # A cluster without a leader reports that after a few seconds. That is a finding, so do not keep retrying.
@@ -99,6 +95,8 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
     async with Client(addresses) as client, explained_waits(client):
         status = await client.status()
     statuses = {str(status.get("node_id", "")): status}
+    async with Client(addresses, retry=_RETRY_ONCE) as client:
+        health = await member_checks.gather(client)
     try:
         async with Client(addresses, retry=_RETRY_ONCE) as client, explained_waits(client):
             cluster = await client.cluster.view()
@@ -120,7 +118,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
             analytics = await analytics_health.gather(client) if leads else analytics_health.AnalyticsHealth()
     except ClientError as error:
         why = (error.detail or error.title) if isinstance(error, ApiError) else str(error)
-        return HealthFacts(status=status, statuses=statuses, cluster_error=why, disk=_disk(status))
+        return HealthFacts(status=status, statuses=statuses, cluster_error=why, health=health)
     offsets = await asyncio.gather(
         *(_measure_clock_offset(member, statuses) for member in members if member.status == "up")
     )
@@ -151,7 +149,7 @@ async def gather(addresses: Sequence[str]) -> HealthFacts:
         statuses=statuses,
         ports=await closed_ports(members),
         sync_s=await asyncio.to_thread(sync_s, directory) if (directory := data_directory(status)) else None,
-        disk=_disk(status),
+        health=health,
     )
 
 
@@ -241,36 +239,28 @@ async def _measure_clock_offset(
     return member.id, datetime.fromisoformat(response.time).timestamp() - (sent_at + received_at) / 2
 
 
-def _disk(status: Mapping[str, Any]) -> tuple[int, int] | None:
-    """Return (free, total) bytes if the responding node's data directory is on this machine."""
-    directory = data_directory(status)
-    try:
-        usage = shutil.disk_usage(directory) if directory is not None else None
-    except OSError:
-        return None
-    return (usage.free, usage.total) if usage is not None else None
-
-
 def examine(facts: HealthFacts) -> list[HealthFinding]:
     """Run all checks and return their findings, with the most fundamental checks first."""
     found = [_check_ready(facts)]
     if facts.regions is not None and facts.regions.silent:  # Every other check would report a failure.
         return found + region_checks.findings(facts.regions, (), facts.now)
     caution = region_checks.partition_warning(facts.members, str(facts.status.get("region") or ""))
+    no_leader_advice = (
+        f"{caution}Start the missing voters, and check that they can reach each other on their cluster ports "
+        "(TCP and UDP). If they are permanently lost, run `thaiyyal-node cluster recover --single` on the node "
+        "with the newest data (docs/operations/backup.md)."
+    )
+    if member_checks.has_stopped_partition(facts.health):
+        no_leader_advice = "First repair the stopped partitions that the check `services` names."
     if facts.cluster is None:
-        found.append(
-            HealthFinding(
-                "cluster",
-                "fail",
-                facts.cluster_error or "no information is available",
-                f"{caution}Start the missing voters; a majority must be able to reach each other. If they are "
-                "permanently lost, run `thaiyyal-node cluster recover --single` on the node with the newest data "
-                "(docs/operations/backup.md).",
-            )
-        )
+        text = facts.cluster_error or "no information is available"
+        found.append(HealthFinding("cluster", "fail", text, no_leader_advice))
     else:
         is_drilled = region_checks.is_only_the_drill(facts.regions)
-        found += [_check_leader(facts.cluster, caution), _check_voters(facts.cluster, is_drilled=is_drilled)]
+        found += [
+            _check_leader(facts.cluster, no_leader_advice),
+            _check_voters(facts.cluster, is_drilled=is_drilled),
+        ]
         found += [
             *region_checks.findings(facts.regions, facts.members, facts.now),
             *partition_checks.findings(facts.partitions),
@@ -281,6 +271,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
     found += [
         _check_rescued_attempts(facts),
         _check_members(facts),
+        *member_checks.findings(facts.health),
         _check_certificates(facts),
         *_check_master_keys(facts),
         _check_versions(facts),
@@ -310,7 +301,7 @@ def examine(facts: HealthFacts) -> list[HealthFinding]:
     working = [member for member in facts.members if member.status == "up" and not member.witness]
     alike = [member.id for member in working if member.version == facts.status.get("version")]
     found += analytics_health.findings(facts.analytics, facts.now, alike)
-    found += [_check_ports(facts), _check_disk_speed(facts), _check_disk_space(facts)]
+    found += [_check_ports(facts), _check_disk_speed(facts)]
     return found
 
 
@@ -344,17 +335,10 @@ def _unknown(check: str) -> HealthFinding:
     return HealthFinding(check, "unknown", "not checked: this needs a leader, and there is none")
 
 
-def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
+def _check_leader(cluster: Cluster, advice: str) -> HealthFinding:
     if cluster.leader_id is None:
         seen = f"{cluster.answered_by or 'the node'} sees {cluster.voters_live} of {cluster.voters} voters"
-        return HealthFinding(
-            "leader",
-            "fail",
-            f"there is no leader; {seen}",
-            f"{caution}Start the missing voters, and check that they can reach each other on their cluster ports "
-            "(TCP and UDP). If they are permanently lost, run `thaiyyal-node cluster recover --single` on the node "
-            "with the newest data (docs/operations/backup.md).",
-        )
+        return HealthFinding("leader", "fail", f"there is no leader; {seen}", advice)
     return HealthFinding("leader", "ok", f"{cluster.leader_id} is the leader in term {cluster.term}")
 
 
@@ -494,7 +478,7 @@ def _check_certificates(facts: HealthFacts) -> HealthFinding:
     first = min(ends, key=lambda node_id: ends[node_id])
     left = ends[first] - facts.now
     text = f"the certificate of {first} expires first, on {ends[first]:%Y-%m-%d %H:%M} UTC"
-    if left < certificate_left_warn:
+    if left.total_seconds() < CERTIFICATE_LEFT_WARN_S:
         return HealthFinding(
             "certificates",
             "warn",
@@ -560,7 +544,7 @@ def _check_replication_lag(facts: HealthFacts) -> HealthFinding:
         for member in facts.members
         if member.lag_entries is not None and member.status == "up"
     }
-    behind = {node_id: lag for node_id, lag in lags.items() if lag > lag_entries_warn}
+    behind = {node_id: lag for node_id, lag in lags.items() if lag > LAG_ENTRIES_WARN}
     if behind:
         texts = [f"{node_id} is {lag} entries behind" for node_id, lag in sorted(behind.items())]
         return HealthFinding(
@@ -648,7 +632,7 @@ def _check_clocks(facts: HealthFacts) -> HealthFinding:
     wrong = [
         f"{id} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'} the voters' median"
         for id, ahead in sorted(off.items())
-        if abs(ahead) > clock_off_warn_s
+        if abs(ahead) > CLOCK_SKEW_S
     ]
     if wrong:
         return HealthFinding(
@@ -736,28 +720,3 @@ def _check_disk_speed(facts: HealthFacts) -> HealthFinding:
             "Every start and every result waits for a synced write. Put the data directory on a dedicated local SSD.",
         )
     return HealthFinding("disk speed", "ok", text)
-
-
-def _check_disk_space(facts: HealthFacts) -> HealthFinding:
-    raft = facts.status.get("raft")
-    if isinstance(raft, Mapping) and raft.get("storage_full"):
-        return HealthFinding(
-            "disk",
-            "fail",
-            "the log's disk is full, so writes are rejected",
-            "Free some disk space. The node then resumes automatically.",
-        )
-    if facts.disk is None:
-        return HealthFinding(
-            "disk",
-            "unknown",
-            "not checked: the node's data directory is not on this machine, or you cannot access it",
-        )
-    free, total = facts.disk
-    text = f"{free / 1024**3:.1f} of {total / 1024**3:.0f} GiB free under {facts.status.get('data_dir')}"
-    advice = "Free space, or move the data directory to a bigger disk."
-    if free < disk_free_fail_bytes:
-        return HealthFinding("disk", "fail", text, advice)
-    if free < disk_free_warn_bytes or free < total * disk_free_warn_fraction:
-        return HealthFinding("disk", "warn", text, advice)
-    return HealthFinding("disk", "ok", text)

@@ -32,7 +32,9 @@ class MemberView(Struct, frozen=True, kw_only=True):
     status: MemberStatus
     gossip: Literal["alive", "suspect", "dead", "left", "unknown"]
     draining: bool
-    drained: bool  # draining, runs no tasks, and neither leads nor votes
+    drained: (
+        bool  # draining and safe to stop: it runs no tasks, does not lead, and no majority needs its vote
+    )
     version: str
     slots: int
     running: int | None  # None if there is no leader
@@ -64,6 +66,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     # 80% interval for the end of a draining node's last task
     expected_empty: tuple[float, float] | None = None
     votes_in: tuple[str, ...] = ()  # the other partitions that may still need a draining node's vote
+    keeps_vote: bool = False  # it drains for a restart
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):
@@ -122,7 +125,10 @@ class TokenView(Struct, frozen=True, kw_only=True):
 
 
 class ClusterAdmin(Protocol):
-    """Cluster administration. Every method works on any node, by forwarding, and may raise `ThaiyyalError`."""
+    """Cluster administration. Every method works on any node, by forwarding, and may raise `ThaiyyalError`.
+
+    A method with `has_consent` raises `ConsentRequired` if that is false and the call would lower fault tolerance.
+    """
 
     async def view(self) -> ClusterView: ...
 
@@ -136,10 +142,19 @@ class ClusterAdmin(Protocol):
 
     async def revoke_token(self, token_id: str) -> None: ...
 
-    async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
+    async def drain(
+        self,
+        node: str,
+        *,
+        on: bool,
+        within_s: float | None = None,
+        give_up_vote: bool = False,
+        has_consent: bool = False,
+    ) -> MemberView:
         """Start or stop draining a node, given by id, unique id prefix or address.
 
-        `within_s` is the time until the node will be shut down. Raises `NotFound`, or `Conflict` if draining it would
+        A voter keeps its vote, unless `give_up_vote` is set. `within_s` is the time until the node will be shut down,
+        and then the vote moves if another node can take it. Raises `NotFound`, or `Conflict` if draining the node would
         stop the cluster.
         """
         ...
@@ -148,7 +163,7 @@ class ClusterAdmin(Protocol):
         """Stop or resume assigning tasks to a node, which keeps its vote and leadership. See `drain` for `node`."""
         ...
 
-    async def leave(self) -> None:
+    async def leave(self, *, has_consent: bool = False) -> None:
         """Drain this node, remove it from the cluster and shut it down. Returns once that has been decided."""
         ...
 
@@ -156,11 +171,11 @@ class ClusterAdmin(Protocol):
         """Transfer leadership and return the new leader's id."""
         ...
 
-    async def remove(self, node: str, *, force: bool) -> None:
+    async def remove(self, node: str, *, force: bool, has_consent: bool = False) -> None:
         """Remove a node permanently. Raises `Conflict` if it is alive and not drained, unless `force` is set."""
         ...
 
-    async def revoke(self, node: str) -> None:
+    async def revoke(self, node: str, *, has_consent: bool = False) -> None:
         """Remove a node immediately, even if it runs tasks, and rotate the secrets that it knows (gossip keys, CA).
 
         Raises `Conflict` if the cluster would stop without it.

@@ -45,12 +45,14 @@ from node.cluster.membership.autopilot import (
 from node.cluster.membership.controller import MembershipController
 from node.cluster.membership.observer import ClusterObserver
 from node.cluster.membership.quorum_clock import QuorumClock
+from node.cluster.membership.tolerance import describe_immediate_loss, describe_lasting_loss
 from node.cluster.membership.voter_policy import VoterPolicy
 from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.clock import SystemClock
 from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken
 from node.errors import (
     Conflict,
+    ConsentRequired,
     NotFound,
     NotLeader,
     OutcomeUnknown,
@@ -58,9 +60,13 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
+from node.feature_levels import LEVEL_0_24
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)
+
+_CONSENT_FIELD: Final = "reduce_fault_tolerance"
+_LOSSES_SHOWN_MAX: Final = 3
 
 
 class _NodeRequest(Struct, frozen=True):
@@ -69,6 +75,8 @@ class _NodeRequest(Struct, frozen=True):
     force: bool = False
     revoke: bool = False
     within_s: float | None = None  # the deadline of a drain
+    give_up_vote: bool = False
+    has_consent: bool = True  # The API of release 0.23 has no field for consent.
 
 
 class _RotateRequest(Struct, frozen=True):
@@ -288,17 +296,44 @@ class ClusterControl:
         """See ClusterAdmin. Raises NotFound."""
         await self._call_delete("revoke_token", _NodeRequest(token_id))
 
-    async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
+    async def drain(
+        self,
+        node: str,
+        *,
+        on: bool,
+        within_s: float | None = None,
+        give_up_vote: bool = False,
+        has_consent: bool = False,
+    ) -> MemberView:
         """See ClusterAdmin."""
-        return await self._call_leader("drain", _NodeRequest(node, on=on, within_s=within_s), MemberView)
+        if on and within_s is None and not give_up_vote and not has_consent:
+            await self._check_vote_can_stay(node)
+        request = _NodeRequest(
+            node, on=on, within_s=within_s, give_up_vote=give_up_vote, has_consent=has_consent
+        )
+        return await self._call_leader("drain", request, MemberView)
+
+    async def _check_vote_can_stay(self, node: str) -> None:
+        """Raise `ConsentRequired` for a voter during an upgrade from release 0.23, whose leader would not ask."""
+        view = await self._call_leader("view", _EmptyRequest(), ClusterView)
+        if view.feature_level >= LEVEL_0_24 or view.voters < 3:
+            return
+        found = await self._call_leader("find", _NodeRequest(node), MemberView)
+        if found.vote in ("leader", "voter") and not found.draining:
+            raise ConsentRequired(
+                f"until all nodes are upgraded, a drain takes the vote of {found.id}, and the cluster tolerates "
+                "fewer failures unless another node replaces it. Before a restart, run `thaiyyal-node cluster workers "
+                f"pause {found.id}` instead",
+                field=_CONSENT_FIELD,
+            )
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:
         """See ClusterAdmin."""
         return await self._call_leader("pause", _PauseRequest(node, on, by, reason), MemberView)
 
-    async def leave(self) -> None:
+    async def leave(self, *, has_consent: bool = False) -> None:
         """See `ClusterAdmin`. Returns once the drain flag is set, and `run` completes the departure."""
-        await self._call_leader("leave", _NodeRequest(self._node_id), None)
+        await self._call_leader("leave", _NodeRequest(self._node_id, has_consent=has_consent), None)
         self._leaving.set()
 
     async def transfer_leadership(self, to: str | None) -> str:
@@ -313,15 +348,16 @@ class ClusterControl:
                 return leader
             raise
 
-    async def remove(self, node: str, *, force: bool) -> None:
+    async def remove(self, node: str, *, force: bool, has_consent: bool = False) -> None:
         """See ClusterAdmin."""
         found = await self._call_leader("find", _NodeRequest(node), MemberView)
-        await self._call_delete("remove", _NodeRequest(found.id, force=force))
+        await self._call_delete("remove", _NodeRequest(found.id, force=force, has_consent=has_consent))
 
-    async def revoke(self, node: str) -> None:
+    async def revoke(self, node: str, *, has_consent: bool = False) -> None:
         """See ClusterAdmin."""
         found = await self._call_leader("find", _NodeRequest(node), MemberView)
-        await self._call_delete("remove", _NodeRequest(found.id, force=True, revoke=True))
+        request = _NodeRequest(found.id, force=True, revoke=True, has_consent=has_consent)
+        await self._call_delete("remove", request)
 
     async def replace_trust(self, what: Literal["ca", "gossip_keys"], *, finish: bool) -> str:
         """See ClusterAdmin."""
@@ -414,7 +450,7 @@ class ClusterControl:
         while True:
             try:
                 me = await self._call_leader("find", _NodeRequest(self._node_id), MemberView)
-                if not me.draining:
+                if not me.draining or me.keeps_vote:
                     log.info(
                         "the drain was canceled; this node stays in the cluster",
                         extra={"event": "cluster.stays"},
@@ -532,22 +568,33 @@ class ClusterControl:
         others = self._other_partitions
         return views if others is None else await others.with_drain_progress(views)
 
-    async def _check_other_partitions(
+    async def _check_departure(
         self, member: ClusterMember, verb: Literal["drain", "leave", "remove"], *, force: bool = False
-    ) -> None:
-        if self._other_partitions is not None:
-            await self._other_partitions.check_departure(
-                Departure(member.id, verb), member.labels, force=force
-            )
+    ) -> list[str]:
+        """Return the results of `_on_check_departure` in all partitions that lose fault tolerance."""
+        request, others = Departure(member.id, verb), self._other_partitions
+        losses = [] if others is None else await others.check_departure(request, member.labels, force=force)
+        own = await self._on_check_departure(request)
+        return [own, *losses] if own else losses
 
-    async def _on_check_departure(self, request: Departure) -> None:
-        """Raise `Conflict` if this partition would stop without the node."""
+    async def _on_check_departure(self, request: Departure) -> str:
+        """Describe the fault tolerance that this partition loses without the node's vote, or return "".
+
+        Raises `Conflict` if the partition would stop.
+        """
         coordinator, replicated = self._coordinator_and_log()
         member = coordinator.state.membership.members.get(request.node)
-        if member is not None and request.verb != "remove":
+        if member is None:
+            return ""
+        now, memory = self._observer.cluster_now(), self.membership.observe_now()
+        loss = describe_lasting_loss(now, member.id)
+        if request.verb != "remove":
             self._refuse_last(member, request.verb)
-        elif member is not None and member.id in replicated.status().voters:
+        elif member.id in replicated.status().voters:
             self._refuse_unsafe_removal(member.id)
+            loss = loss or describe_immediate_loss(now, memory, member.id)
+            loss = "; ".join(filter(None, (loss, self.policy.describe_removal(now, memory, member.id))))
+        return loss
 
     async def _on_create_token(self, request: _TokenRequest) -> TokenView:
         coordinator, _ = self._coordinator_and_log()
@@ -571,10 +618,22 @@ class ClusterControl:
     async def _on_drain(self, request: _NodeRequest) -> MemberView:
         coordinator, _ = self._coordinator_and_log()
         member = self._find(request.node)
-        if request.on and not member.draining:
-            await self._check_other_partitions(member, "drain")
-            self._refuse_last(member, "drain")
-        await coordinator.cluster.drain_member(member.id, request.on, within_s=request.within_s)
+        keeps_vote = member.keeps_vote
+        if request.on and (not member.draining or (keeps_vote and request.give_up_vote)):
+            losses = await self._check_departure(member, "drain")
+            # A node with a deadline may never return, so its vote moves if that costs nothing.
+            keeps_vote = (
+                member.role == "voter"
+                and coordinator.state.level >= LEVEL_0_24
+                and not request.give_up_vote
+                and (request.within_s is None or bool(losses))
+            )
+            # Refusing a termination notice would not keep the node from stopping.
+            if not keeps_vote and (request.give_up_vote or request.within_s is None):
+                _require_consent(request, losses)
+        await coordinator.cluster.drain_member(
+            member.id, request.on, within_s=request.within_s, keeps_vote=keeps_vote
+        )
         self.membership.poke()
         return await self._member_view(member.id)
 
@@ -592,8 +651,7 @@ class ClusterControl:
                 f"{member.id} is the only node of the cluster, so it cannot leave. Stop it with Ctrl-C or "
                 "SIGTERM (its data is retained), or add another node first"
             )
-        await self._check_other_partitions(member, "leave")
-        self._refuse_last(member, "leave")
+        _require_consent(request, await self._check_departure(member, "leave"))
         await coordinator.cluster.drain_member(member.id, True)
         self.membership.poke()
 
@@ -615,7 +673,9 @@ class ClusterControl:
         seats = self._observer.cluster_now().seats
         votes = any(seat.id == member.id and seat.vote == "voter" for seat in seats)
         successors = [
-            seat for seat in seats if seat.id != member.id and is_eligible_voter(seat) and seat.alive
+            seat
+            for seat in seats
+            if seat.id != member.id and is_eligible_voter(seat) and not seat.draining and seat.alive
         ]
         if votes and successors and all(seat.is_witness for seat in successors):
             raise Conflict(
@@ -671,20 +731,17 @@ class ClusterControl:
                 "first, or remove it with --force (its running tasks are then lost)"
                 + self._cost_of_removal(member.id)
             )
-        await self._check_other_partitions(member, "remove", force=request.force)
-        status = replicated.status()
-        if member.id in status.voters:
-            self._refuse_unsafe_removal(member.id)
-            if member.id == self._node_id:
-                successors = self._observer.successors(self.membership.observe_now())
-                if not successors:
-                    raise Conflict(
-                        f"{member.id} is the leader, and no other voter can take over now; try again later"
-                    )
-                leader = await replicated.transfer_leadership(successors[0])
-                raise NotLeader(
-                    f"{member.id} has transferred leadership; send the request to {leader}", leader_id=leader
+        _require_consent(request, await self._check_departure(member, "remove", force=request.force))
+        if member.id == self._node_id:
+            successors = self._observer.successors(self.membership.observe_now())
+            if not successors:
+                raise Conflict(
+                    f"{member.id} is the leader, and no other voter can take over now; try again later"
                 )
+            leader = await replicated.transfer_leadership(successors[0])
+            raise NotLeader(
+                f"{member.id} has transferred leadership; send the request to {leader}", leader_id=leader
+            )
         await self._expel(member.id)
         await coordinator.cluster.remove_member(member.id, revoked=request.revoke)
         await self._wait_out_of_log(member.id)
@@ -770,6 +827,13 @@ def resolve_member(members: list[ClusterMember], node: str) -> ClusterMember:
             f"{node!r} matches several members ({names}); give more characters of the id", status=400
         )
     return found[0]
+
+
+def _require_consent(request: _NodeRequest, losses: list[str]) -> None:
+    if losses and not request.has_consent:
+        more = len(losses) - _LOSSES_SHOWN_MAX
+        texts = losses[:_LOSSES_SHOWN_MAX] + [f"{more} more partitions are affected"] * (more > 0)
+        raise ConsentRequired(f"this lowers fault tolerance: {'; '.join(texts)}", field=_CONSENT_FIELD)
 
 
 def _token_view(token: StoredJoinToken, text: str | None) -> TokenView:

@@ -133,7 +133,7 @@ class RotationControl(Protocol):
 
 
 class Departure(Struct, frozen=True):
-    """Asks a partition's leader whether the partition keeps working without a node."""
+    """Asks a partition's leader whether the partition keeps working without a node, and with what fault tolerance."""
 
     node: str
     verb: Literal["drain", "leave", "remove"]
@@ -142,7 +142,9 @@ class Departure(Struct, frozen=True):
 class OtherPartitions(Protocol):
     """The required subset of `node.cluster.partitions.members.PartitionMembers`."""
 
-    async def check_departure(self, request: Departure, labels: dict[str, str], *, force: bool) -> None: ...
+    async def check_departure(
+        self, request: Departure, labels: dict[str, str], *, force: bool
+    ) -> list[str]: ...
 
     async def with_drain_progress(self, views: list[MemberView]) -> list[MemberView]: ...
 

@@ -93,6 +93,9 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.partitions.shared_rows": _VOTER,
     "call.partitions.shared_row": _ANY,
     "call.partitions.shared_update": _ANY,
+    # the health check of all members
+    "call.node.health": _VOTER,
+    "call.node.health_survey": _ANY,
     # latencies between regions
     "call.node.distances": _VOTER,
     # Client requests that any node's API forwards after authorizing them. Each query declares whether it is restricted

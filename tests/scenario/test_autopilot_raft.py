@@ -74,7 +74,7 @@ async def test_a_draining_leader_hands_over_and_is_replaced(rig: Rig) -> None:
     await until(lambda: len(rig.voters()) == 3)
     leader = await rig.leader()
     asked = next(node for node in rig.nodes.values() if node is not leader)
-    await asked.control.drain(leader.name, on=True)
+    await asked.control.drain(leader.name, on=True, give_up_vote=True)
     await rig.until_voters(*({"n1", "n2", "n3", "n4"} - {leader.name}))
     assert not leader.raft.is_leader
     members = {member.id: member for member in await asked.control.members()}
@@ -100,7 +100,7 @@ async def test_three_become_one_when_one_leaves(rig: Rig) -> None:
     await grow(rig, "n1", "n2", "n3")
     await rig.until_voters("n1", "n2", "n3")
     leaver = next(node for node in rig.nodes.values() if not node.leads)
-    await leaver.control.leave()
+    await leaver.control.leave(has_consent=True)
     await until(lambda: leaver.left)
     await leaver.stop()
     await until(lambda: len(rig.voters()) == 1 and len(rig.learners()) == 1)
@@ -131,7 +131,7 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     assert fourth is not None
     fourth.coordinator.stores.has_simulated_gap = True
     drained = next(node for node in rig.nodes.values() if not node.leads and node is not fourth)
-    await leader.control.drain(drained.name, on=True)
+    await leader.control.drain(drained.name, on=True, give_up_vote=True)
     await until(
         lambda: outlook(learner("n4", history_complete=False)) in leader.control.membership.last_decision.next
     )

@@ -14,6 +14,7 @@ from thaiyyal.api.cluster import (
     ClusterPause,
     JoinToken,
     Member,
+    MemberHealth,
     PendingPeriod,
     PendingWrites,
     TokenRole,
@@ -34,6 +35,10 @@ class SyncCluster(BlockingCalls):
         """List all nodes, starting with the leader."""
         return self._wait(self._calls.members())
 
+    def health(self) -> tuple[MemberHealth, ...]:
+        """Check every running member for problems, such as a full disk or a failing service. This needs no leader."""
+        return self._wait(self._calls.health())
+
     def create_token(
         self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
     ) -> JoinToken:
@@ -48,13 +53,30 @@ class SyncCluster(BlockingCalls):
         """Revoke a join token. This fails with `not_found` if the token is unknown or used up."""
         return self._wait(self._calls.revoke_token(token_id))
 
-    def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
+    def drain(
+        self,
+        node: str,
+        *,
+        on: bool = True,
+        within_s: float | None = None,
+        give_up_vote: bool = False,
+        reduce_fault_tolerance: bool = False,
+    ) -> Member:
         """Stop assigning tasks to a node, or resume with `on=False`.
 
-        `Member.drained` becomes true when the node has no tasks left. `within_s` says how soon the node will be gone.
-        Tasks that will not finish by then move to other nodes immediately.
+        `Member.drained` becomes true when the node can be stopped. A voter keeps its vote, except with `give_up_vote`.
+        `within_s` says how soon the node will be gone. Tasks that will not finish by then move to other nodes
+        immediately. So does the vote, if another node can take it.
         """
-        return self._wait(self._calls.drain(node, on=on, within_s=within_s))
+        return self._wait(
+            self._calls.drain(
+                node,
+                on=on,
+                within_s=within_s,
+                give_up_vote=give_up_vote,
+                reduce_fault_tolerance=reduce_fault_tolerance,
+            )
+        )
 
     def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
         """Pause a node, which stays a member but gets no new tasks, or resume it with `on=False`."""
@@ -76,21 +98,23 @@ class SyncCluster(BlockingCalls):
         """Rotate the key for signed links. All existing signed links stop working."""
         return self._wait(self._calls.rotate_link_key())
 
-    def leave(self) -> str:
+    def leave(self, *, reduce_fault_tolerance: bool = False) -> str:
         """Make the node at the client's first address drain, leave the cluster and exit. Return its id."""
-        return self._wait(self._calls.leave())
+        return self._wait(self._calls.leave(reduce_fault_tolerance=reduce_fault_tolerance))
 
     def transfer_leadership(self, to: str | None = None, *, partition: str | None = None) -> str:
         """Transfer the leadership of `default` or `partition` to another voter, and return the new leader's id."""
         return self._wait(self._calls.transfer_leadership(to, partition=partition))
 
-    def remove(self, node: str, *, force: bool = False) -> None:
+    def remove(self, node: str, *, force: bool = False, reduce_fault_tolerance: bool = False) -> None:
         """Remove a node permanently. Without `force`, a live node that is not drained fails with `conflict`."""
-        return self._wait(self._calls.remove(node, force=force))
+        return self._wait(
+            self._calls.remove(node, force=force, reduce_fault_tolerance=reduce_fault_tolerance)
+        )
 
-    def revoke(self, node: str) -> None:
+    def revoke(self, node: str, *, reduce_fault_tolerance: bool = False) -> None:
         """Disconnect a node immediately, even if it is running tasks, and rotate the gossip keys and the CA."""
-        return self._wait(self._calls.revoke(node))
+        return self._wait(self._calls.revoke(node, reduce_fault_tolerance=reduce_fault_tolerance))
 
     def replace_trust(self, what: Literal["ca", "gossip_keys"], *, finish: bool = False) -> str:
         """Start rotating the CA or the gossip keys.

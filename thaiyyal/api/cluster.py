@@ -7,6 +7,9 @@
 Identify a node by its id, a unique id prefix, or its peer address. Calls that are not idempotent (`create_token`,
 `leave`, `transfer_leadership`) are retried only if the error shows that nothing happened. `leave` never fails over to
 another node.
+
+A call that would lower the cluster's fault tolerance fails with `consent_required`, unless you pass
+`reduce_fault_tolerance=True`.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from urllib.parse import quote
 
 from thaiyyal._aliases import RenamedField, with_old_names
 from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.consent import consent
 from thaiyyal._transport.decoding import decode, decode_all
 from thaiyyal._transport.paging import all_items
 from thaiyyal.api.backup import BackupSplitter
@@ -118,6 +122,26 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
+class MemberProblem:
+    """One problem of a member, such as a full disk. `severity` is `warn` or `fail`."""
+
+    kind: str
+    severity: str
+    text: str
+    what_to_do: str
+
+
+@dataclass(frozen=True, slots=True)
+class MemberHealth:
+    """The health of one running member. The disk sizes are None if it did not report them."""
+
+    id: str
+    disk_free_bytes: int | None
+    disk_size_bytes: int | None
+    problems: tuple[MemberProblem, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class JoinToken:
     """A join token. `text` is set only in the response that creates the token."""
 
@@ -188,6 +212,11 @@ class ClusterCalls:
         response = await self._connection.call("GET", "/v1/cluster/members")
         return decode_all(Member, response["members"])
 
+    async def health(self) -> tuple[MemberHealth, ...]:
+        """Check every running member for problems, such as a full disk or a failing service. This needs no leader."""
+        response = await self._connection.call("GET", "/v1/cluster/health")
+        return decode_all(MemberHealth, response["members"])
+
     async def create_token(
         self, *, role: TokenRole = "any", ttl_s: float = 3600.0, uses: int = 1, note: str = ""
     ) -> JoinToken:
@@ -208,14 +237,24 @@ class ClusterCalls:
             "DELETE", f"/v1/cluster/tokens/{quote(token_id, safe='')}", repeatable=False
         )
 
-    async def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
+    async def drain(
+        self,
+        node: str,
+        *,
+        on: bool = True,
+        within_s: float | None = None,
+        give_up_vote: bool = False,
+        reduce_fault_tolerance: bool = False,
+    ) -> Member:
         """Stop assigning tasks to a node, or resume with `on=False`.
 
-        `Member.drained` becomes true when the node has no tasks left. `within_s` says how soon the node will be gone.
-        Tasks that will not finish by then move to other nodes immediately.
+        `Member.drained` becomes true when the node can be stopped. A voter keeps its vote, except with `give_up_vote`.
+        `within_s` says how soon the node will be gone. Tasks that will not finish by then move to other nodes
+        immediately. So does the vote, if another node can take it.
         """
         path = f"/v1/cluster/members/{quote(node, safe='')}/drain"
         body = {"on": on} if within_s is None else {"on": on, "within_s": within_s}
+        body |= consent(give_up_vote=give_up_vote, reduce_fault_tolerance=reduce_fault_tolerance)
         return decode(Member, await self._connection.call("POST", path, body=body))
 
     async def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
@@ -247,9 +286,12 @@ class ClusterCalls:
         response = await self._connection.call("POST", "/v1/encryption/link-key", repeatable=False)
         return cast(Mapping[str, Any], response)
 
-    async def leave(self) -> str:
+    async def leave(self, *, reduce_fault_tolerance: bool = False) -> str:
         """Make the node at the client's first address drain, leave the cluster and exit. Return its id."""
-        response = await self._connection.call("POST", "/v1/cluster/leave", repeatable=False, fail_over=False)
+        body = consent(reduce_fault_tolerance=reduce_fault_tolerance)
+        response = await self._connection.call(
+            "POST", "/v1/cluster/leave", body=body, repeatable=False, fail_over=False
+        )
         return str(response["leaving"])
 
     async def transfer_leadership(self, to: str | None = None, *, partition: str | None = None) -> str:
@@ -258,19 +300,19 @@ class ClusterCalls:
         response = await self._connection.call("POST", "/v1/cluster/leadership", body=body, repeatable=False)
         return str(response["leader_id"])
 
-    async def remove(self, node: str, *, force: bool = False) -> None:
+    async def remove(self, node: str, *, force: bool = False, reduce_fault_tolerance: bool = False) -> None:
         """Remove a node permanently. Without `force`, a live node that is not drained fails with `conflict`."""
-        query = {"force": "1"} if force else {}
+        query = dict.fromkeys(consent(force=force, reduce_fault_tolerance=reduce_fault_tolerance), "1")
         await self._connection.call(
             "DELETE", f"/v1/cluster/members/{quote(node, safe='')}", query=query, repeatable=False
         )
 
-    async def revoke(self, node: str) -> None:
+    async def revoke(self, node: str, *, reduce_fault_tolerance: bool = False) -> None:
         """Disconnect a node immediately, even if it is running tasks, and rotate the gossip keys and the CA."""
         await self._connection.call(
             "DELETE",
             f"/v1/cluster/members/{quote(node, safe='')}",
-            query={"revoke": "1"},
+            query=dict.fromkeys(consent(revoke=True, reduce_fault_tolerance=reduce_fault_tolerance), "1"),
             repeatable=False,
         )
 

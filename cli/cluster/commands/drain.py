@@ -1,11 +1,11 @@
 """Stop sending new tasks to a node.
 
-Its running tasks finish or are handed over, and its leadership and vote move to other nodes. NODE is an id, an id
-prefix or an address (see `cluster members`).
+Its running tasks finish, and its leadership moves to another node. A voter keeps its vote, so that you can restart it.
+NODE is an id, an id prefix or an address (see `cluster members`).
 
 Use --within if the node will be shut down after a known time. Tasks that it has not started return to the queue. Pure
 and read steps that would not finish in time move to other nodes immediately, without using up a retry. A running write
-is never interrupted.
+is never interrupted. The vote moves too, if another node can take it.
 
 \b
 Example:
@@ -20,12 +20,12 @@ from typing import Final
 
 import click
 
-from cli.cluster.member_output import vote_text
-from cli.cluster.removal_warnings import is_regional_voter
+from cli.cluster.member_output import is_regional_voter, vote_text
 from cli.common import exits
 from cli.common.approval_options import change_request_options_with, current_approval_settings
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
-from cli.common.options import DurationParam, json_option, node_option
+from cli.common.options import DurationParam, json_option, node_option, yes_option
 from cli.ui.output import note, one_line, print_json, range_text
 from node.addresses import is_loopback, parse_address
 from thaiyyal.api.cluster import Member
@@ -44,8 +44,12 @@ _within_s_max: Final = 86_400.0
 @click.option(
     "--within", "within_s", type=DurationParam(), help="Time until the node shuts down, such as 25s."
 )
+@click.option(
+    "--give-up-vote", is_flag=True, help="Move the node's vote to another node, as before a removal."
+)
+@yes_option
 @change_request_options_with(
-    "Wait until the node is idle and neither leads nor votes. If this needs approval, wait for that first."
+    "Wait until the node can be stopped. If this needs approval, wait for that first."
 )
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
@@ -54,29 +58,42 @@ _within_s_max: Final = 86_400.0
 @node_option
 @json_option
 def command(
-    name: str, off: bool, within_s: float | None, timeout_s: float, addresses: list[str], as_json: bool
+    name: str,
+    off: bool,
+    within_s: float | None,
+    give_up_vote: bool,
+    yes: bool,
+    timeout_s: float,
+    addresses: list[str],
+    as_json: bool,
 ) -> None:
-    if within_s is not None and off:
-        raise click.UsageError("--within starts a drain and --off cancels one; give only one of them")
+    if off and (within_s is not None or give_up_vote):
+        option = "--give-up-vote" if within_s is None else "--within"
+        raise click.UsageError(f"{option} starts a drain and --off cancels one; give only one of them")
     if within_s is not None and within_s > _within_s_max:
         raise click.BadParameter(
             "the maximum is one day; for a longer time, omit the option", param_hint="--within"
         )
     wait = current_approval_settings().wait and not off
 
-    async def request(client: Client) -> Member:
-        member = await client.cluster.drain(name, on=not off, within_s=within_s)
+    async def request(client: Client, has_consent: bool) -> Member:
+        member = await client.cluster.drain(
+            name, on=not off, within_s=within_s, give_up_vote=give_up_vote, reduce_fault_tolerance=has_consent
+        )
         if within_s is not None and member.gone_by is None:
             note("--within has no effect until all nodes are upgraded, so running tasks are not moved")
         return await _wait_drained(client, member, timeout_s) if wait else member
 
-    member = call_node(addresses, request)
+    member = with_consent(lambda given: call_node(addresses, lambda client: request(client, given)), yes)
     if as_json:
         print_json(dict(member.raw))
     elif off:
         note(f"{member.id} at {member.address} gets tasks again")
     elif member.drained:
-        note(f"{member.id} at {member.address} is drained; stop it, or remove it{leave_command_hint(member)}")
+        note(
+            f"{member.id} at {member.address} is drained; stop it, and cancel the drain with --off after a "
+            f"restart. Or remove it{leave_command_hint(member)}"
+        )
     elif member.gone_by is not None:
         note(f"{member.id} at {member.address} is draining until {member.gone_by}: {_running(member)}; tasks that "
              "cannot finish by then move to other nodes, except writes that have started")  # fmt: skip

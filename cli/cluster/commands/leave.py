@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import click
 
-from cli.cluster.removal_warnings import is_regional_voter
+from cli.cluster.member_output import is_regional_voter
 from cli.common import exits
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.ui.output import note, print_json
@@ -45,7 +46,10 @@ def command(yes: bool, addresses: list[str], as_json: bool) -> None:
             exits.REFUSED,
         )
     confirm(f"Permanently remove {who} from the cluster?", yes)
-    left = call_node(addresses, lambda client: client.cluster.leave())
+    left = with_consent(
+        lambda given: call_node(addresses, lambda client: client.cluster.leave(reduce_fault_tolerance=given)),
+        yes,
+    )
     if as_json:
         print_json({"leaving": left})
     else:

@@ -1,6 +1,6 @@
 """Permanently remove a dead node from the cluster.
 
-If the node is still running, drain it first (`cluster drain NODE --wait`) or use `cluster leave`.
+If the node is still running, drain it first (`cluster drain NODE --give-up-vote --wait`) or use `cluster leave`.
 
 \b
 Example:
@@ -15,9 +15,9 @@ from typing import Final
 
 import click
 
-from cli.cluster.member_output import find_member, state_text, vote_text
-from cli.cluster.removal_warnings import is_regional_voter, region_tolerance_warning
+from cli.cluster.member_output import find_member, is_regional_voter, state_text, vote_text
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.regions.output import remarks
@@ -45,10 +45,14 @@ def command(name: str, force: bool, yes: bool, addresses: list[str], as_json: bo
     found = find_member(members, name)
     if found is not None:
         name = found.id
-        cost = region_tolerance_warning(members, found) if is_regional_voter(found) else ""
         who = f"{found.id} at {found.address} ({vote_text(found)}, {state_text(found)})"
-        confirm(f"{cost}Permanently remove {who}?", yes)
-    call_node(addresses, lambda client: client.cluster.remove(name, force=force))
+        confirm(f"Permanently remove {who}?", yes)
+    with_consent(
+        lambda given: call_node(
+            addresses, lambda client: client.cluster.remove(name, force=force, reduce_fault_tolerance=given)
+        ),
+        yes,
+    )
     if as_json:
         print_json({"removed": name})
     else:

@@ -14,6 +14,7 @@ import click
 
 from cli.cluster.member_output import find_member, state_text, vote_text
 from cli.common.approval_options import change_request_options
+from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import confirm, json_option, node_option, yes_option
 from cli.ui.output import note, print_json
@@ -36,7 +37,12 @@ def command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:
             f"Permanently revoke {found.id} at {found.address} ({vote_text(found)}, {state_text(found)})?",
             yes,
         )
-    call_node(addresses, lambda client: client.cluster.revoke(name))
+    with_consent(
+        lambda given: call_node(
+            addresses, lambda client: client.cluster.revoke(name, reduce_fault_tolerance=given)
+        ),
+        yes,
+    )
     if as_json:
         print_json({"revoked": name})
     else:

@@ -1,4 +1,4 @@
-"""Check a live cluster: leader, fault tolerance, blocked starts, nodes, versions, clocks, disk.
+"""Check a live cluster: leader, fault tolerance, blocked starts, and each node's disk, services and clock.
 
 Each finding says what to do. The exit status is 1 if a check fails.
 

@@ -13,9 +13,9 @@ The rules, in order of priority:
 - Rule 3: A voter that has not been working for `replace_after_s` is lost, and is replaced once another node is ready.
   Lost voters are otherwise removed in pairs, so that the rest tolerate more failures. The last one stays, because
   removing it gains nothing.
-- Rule 4: A draining voter transfers leadership first, and then its vote to a ready node. If none is ready, the set
-  shrinks to the next odd number that live nodes can fill. It waits up to `drain_patience_s` for a node that is catching
-  up.
+- Rule 4: A draining voter transfers leadership. Unless it `keeps_vote`, it then transfers its vote to a ready node. If
+  none is ready, the set shrinks to the next odd number that live nodes can fill. It waits up to `drain_patience_s` for
+  a node that is catching up.
 - Rule 5: Nodes become learners only when voters are needed. A learner is ready when it is working and has the history.
   It can be promoted after being ready for `stable_s`, doubled for each recent setback. Fewer than three voters tolerate
   no failure, so `first_stable_s` is then enough for a learner without setbacks.
@@ -78,7 +78,7 @@ class AutopilotSettings:
     """Grace period before an unreachable departing voter or new learner counts as down, because a new leader or learner
     is not connected yet."""
     drain_patience_s: float = 120.0
-    """Time that a draining voter waits for its replacement to catch up before the number of voters shrinks."""
+    """Time that a departing voter waits for its replacement to catch up before the number of voters shrinks."""
     learner_patience_s: float = 300.0
     """Time that a learner gets to become ready before another node may be added as a learner."""
     forget_falls_s: float = 600.0
@@ -119,6 +119,7 @@ class VoterCandidate:
     may_vote: bool = True  # its role allows it to vote
     alive: bool = True  # alive in gossip and, for a voter or learner, connected for Raft
     draining: bool = False
+    keeps_vote: bool = False  # it is a voter that drains for a restart
     history_complete: bool = False
     has_keys: bool = False  # its disk holds keys for classified data
     has_old_tenants: bool = False  # its disk may hold tenants that have left the partition
@@ -322,9 +323,15 @@ def removal_is_safe(now: ClusterObservation, memory: AutopilotMemory, node_id: s
     return bool(rest) and sum(memory.health[seat.id].working for seat in rest) >= majority(len(rest))
 
 
+def can_stop(now: ClusterObservation, memory: AutopilotMemory, node_id: str) -> bool:
+    """Return whether a majority of the voters would work while this one is stopped."""
+    voters = [seat.id for seat in now.seats if seat.vote == "voter"]
+    return sum(memory.health[id].working for id in voters if id != node_id) >= majority(len(voters))
+
+
 def is_eligible_voter(seat: VoterCandidate) -> bool:
     """Return whether the node can be a voter in the long term."""
-    return seat.member and seat.may_vote and not seat.draining
+    return seat.member and seat.may_vote and (seat.keeps_vote or not seat.draining)
 
 
 def failing_for(seat: VoterCandidate, memory: AutopilotMemory, at: float) -> float:
@@ -475,7 +482,11 @@ def _hand_over(now: ClusterObservation, memory: AutopilotMemory, plan: _Plan) ->
     leader = next(seat for seat in now.seats if seat.id == now.leader_id)
     if not leader.draining or not plan.target:
         return
-    successors = [seat for seat in plan.voters if is_eligible_voter(seat) and memory.health[seat.id].working]
+    successors = [
+        seat
+        for seat in plan.voters
+        if is_eligible_voter(seat) and not seat.draining and memory.health[seat.id].working
+    ]
     for successor in sorted(successors, key=lambda seat: (-seat.match, seat.id)):
         yield HandOver(successor.id)
 
@@ -640,7 +651,7 @@ def _describe_voter(
     silent = failing_for(seat, memory, at)
     if not seat.member:
         return f"{seat.id} was removed, but remains a voter until the others form a majority"
-    if seat.draining:
+    if seat.draining and not seat.keeps_vote:
         return f"{seat.id} is draining, and remains a voter until another node can replace it"
     if memory.health[seat.id].working:
         return ""

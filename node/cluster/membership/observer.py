@@ -24,6 +24,7 @@ from node.cluster.membership.autopilot import (
     AutopilotSettings,
     ClusterObservation,
     VoterCandidate,
+    can_stop,
     describe_candidate,
     losses_survived,
     majority,
@@ -130,6 +131,11 @@ class ClusterObserver:
             may_vote=member is not None and self._policy.may_vote(member),
             alive=alive or node_id == self._node_id,
             draining=member is not None and member.draining,
+            # The cluster would stop during a restart of its only voter, so that voter hands over its vote.
+            keeps_vote=member is not None
+            and member.keeps_vote
+            and node_id in status.voters
+            and len(status.voters) > 1,
             history_complete=facts is not None and facts.history_complete and not facts.storage_full,
             has_keys=last_facts is not None and last_facts.has_keys,
             has_old_tenants=last_facts is not None
@@ -248,7 +254,11 @@ class ClusterObserver:
                 if member.id in memory.health and member.id in seats
                 else ""
             )
-            if member.draining and member.id in status.voters:
+            keeps_vote = member.id in seats and seats[member.id].keeps_vote
+            is_needed = keeps_vote and not can_stop(now, memory, member.id)
+            if keeps_vote:
+                outlook = outlook or (_STILL_NEEDED if is_needed else "it keeps its vote while it drains")
+            elif member.draining and member.id in status.voters:
                 survival = self._policy.describe_drain(now, memory, at)
                 outlook = f"{outlook}; {survival}" if survival else outlook
             running = self._workers.running_of(member.id) if self._workers is not None else 0
@@ -260,6 +270,8 @@ class ClusterObserver:
                 rtt_s=rtts.get(member.id),
                 detail=outlook or _DETAILS[member_status],
             )
+            if keeps_vote and not is_needed and not running and view.vote == "voter":
+                view = replace(view, drained=True)
             if member.draining and running and self._workers is not None:
                 view = replace(view, expected_empty=self._workers.empty_at(member.id, member.gone_by))
             found.append(view)
@@ -335,6 +347,7 @@ class ClusterObserver:
             gossip="alive" if member.id == self._node_id else self._gossip.state_of(member.id),
             draining=member.draining,
             gone_by=member.gone_by,
+            keeps_vote=member.keeps_vote,
             drained=member.draining and running == 0 and vote not in ("leader", "voter"),
             version=facts.version if facts is not None and facts.version else member.version,
             slots=member.slots,
@@ -386,6 +399,7 @@ class ClusterObserver:
         return found
 
 
+_STILL_NEEDED: Final = "do not stop it yet: the other voters that are up are not a majority"
 _DETAILS: Final[dict[MemberStatus, str]] = {
     "up": "",
     "deaf": "it is up, but its task connection does not respond, so it gets no work",

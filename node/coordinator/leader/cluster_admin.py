@@ -11,7 +11,7 @@ from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.members import check_site_supported
+from node.coordinator.run.commands.members import DrainMemberKeepingVote, check_site_supported
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.cluster.members import (
@@ -94,14 +94,18 @@ class ClusterAdmin:
         )
         return admitted
 
-    async def drain_member(self, id: str, on: bool = True, *, within_s: float | None = None) -> ClusterMember:
+    async def drain_member(
+        self, id: str, on: bool = True, *, within_s: float | None = None, keeps_vote: bool = False
+    ) -> ClusterMember:
         """Start or stop draining a member, which gets no new work while it drains. Raises NotFound.
 
         `within_s` is the time until the node leaves. If the cluster feature level does not support that, the member
         drains without a `gone_by`, because a rejection would not keep the node from leaving.
         """
         command: c.Command = c.DrainMember(id, on)
-        if on and within_s is not None and self._replica.state.level >= COST_LEVEL:
+        if on and keeps_vote:
+            command = DrainMemberKeepingVote(id, within_s)
+        elif on and within_s is not None and self._replica.state.level >= COST_LEVEL:
             command = c.DrainMemberWithin(id, within_s)
         member: ClusterMember = await self._commands.propose(command)
         return member

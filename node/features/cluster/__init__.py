@@ -3,5 +3,6 @@
 Read `status/` first.
 
 status/   health, readiness, status and metrics of a node
+health/   the health check of every member
 members/  the member list, join tokens and certificates
 """

@@ -148,7 +148,7 @@ def test_keys_rotate_automatically_and_are_withdrawn_when_a_voter_is_revoked(tmp
 
         name = next(name for name in ("v1", "v2") if cluster.nodes[name] is not leader)
         known = keys_at(cluster.nodes[name])
-        leader.request("DELETE", f"/v1/cluster/members/{cluster.ids[name]}?revoke=1")
+        leader.request("DELETE", f"/v1/cluster/members/{cluster.ids[name]}?revoke=1&reduce_fault_tolerance=1")
         keys = set(Verifier(worker).keys.jwt_authorities)
         assert keys
         assert not keys & (known | keys_at(cluster.nodes[name]))

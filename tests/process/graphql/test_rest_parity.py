@@ -82,6 +82,7 @@ VOLATILE_FIELDS = qualified_fields(
     BudgetForecast="perDay atEnd usedUpAt",
     Cluster="time",
     CostReport="asOf",
+    MemberHealth="diskFreeBytes problems",
     NodeSize="nodeHours busy",
     PendingPeriodsPage="until",
     Migration="startedAt",  # In a dry run.
@@ -122,7 +123,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         integrations spiffeBundle status stepsCa tokenKeys usage values webhooks whoAmI workflowSchema workflows
-        projectResources failureHandler partitions tenants clusterPause pendingPeriods pendingWrites
+        projectResources failureHandler partitions tenants clusterHealth clusterPause pendingPeriods pendingWrites
         autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates regions"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}

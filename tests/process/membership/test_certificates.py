@@ -86,7 +86,7 @@ def test_no_request_fails_during_certificate_renewal_ca_rotation_and_node_revoca
             stolen = load_identity(thief.data_dir)
             assert stolen is not None
             assert accepts_certificate(stolen, leader)
-            path = f"/v1/cluster/members/{cluster.ids[name]}?revoke=1"
+            path = f"/v1/cluster/members/{cluster.ids[name]}?revoke=1&reduce_fault_tolerance=1"
 
             def revoked() -> bool:  # Rejected until the leader sees that the other voters form a majority.
                 return follower.request("DELETE", path) is None

@@ -197,7 +197,7 @@ def test_a_drained_leader_hands_over_and_leaves_and_nothing_fails(cluster: Clust
         load.wait_started(10)
         with PlainClient(leader) as plain:
             began = time.monotonic()
-            client.cluster.drain(cluster.ids[name])
+            client.cluster.drain(cluster.ids[name], give_up_vote=True)
             eventually(lambda: cluster.members()[name]["drained"], what="its vote is another's", every_s=0.2)
             took = time.monotonic() - began
             assert cluster.leader() is not leader

@@ -64,7 +64,7 @@ def test_a_demoted_voter_stops_using_a_revoked_token_and_old_policies(cluster: C
     name = next(name for name, each in cluster.members().items() if each["vote"] == "voter")
     former, drain = cluster.nodes[name], f"/v1/cluster/members/{cluster.ids[name]}/drain"
     assert holder.starts(former, "refund")[0] == 200
-    cluster.leader().request("POST", drain, {"on": True})
+    cluster.leader().request("POST", drain, {"give_up_vote": True})
     eventually(lambda: cluster.members()[name]["vote"] == "standby", what="its vote has moved")
     cluster.leader().request("DELETE", f"/v1/access/tokens/{holder.id}")
     cluster.leader().request("PUT", "/v1/access/rules", {"text": FORBID.format("refund")})

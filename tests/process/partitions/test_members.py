@@ -84,7 +84,7 @@ def test_a_new_node_takes_a_vote_and_gives_it_back_before_it_leaves(cluster):
     assert (status, "partition p" in problem["detail"]) == (409, True)
     other.start()
 
-    assert not first.request("POST", f"{path}/drain", {})["drained"]
+    assert not first.request("POST", f"{path}/drain", {"give_up_vote": True})["drained"]
     joined.request("POST", "/v1/cluster/leave", {})
     assert joined.process.wait(90) == 0
     assert voters(cluster, "p") == {"v0", "v1", "v2"}

@@ -132,7 +132,7 @@ def test_a_demoted_voter_also_erases_its_keys(tmp_path):
         command("backup", tmp_path / "file", node=leader)
         secrets = secrets_of(tmp_path / "file.keys", ann)
         name = next(name for name, each in cluster.nodes.items() if each is not leader)
-        command("drain", cluster.ids[name], "--wait", node=leader)
+        command("drain", cluster.ids[name], "--give-up-vote", "--yes", "--wait", node=leader)
         assert files_with(secrets, cluster.directory / name)
         erase(admin, ANN)
     assert files_with(secrets, cluster.directory) == []

@@ -232,7 +232,7 @@ async def test_the_blocking_client_operates_a_cluster_too(rig: Rig, leader: Serv
             assert client.cluster.drain("w4aa").draining
             client.cluster.remove("w4aa", force=True)
             assert client.cluster.transfer_leadership() in ("n2", "n3")
-            assert client.cluster.leave() == "n1"
+            assert client.cluster.leave(reduce_fault_tolerance=True) == "n1"
 
     await asyncio.to_thread(blocking)
     await until(lambda: rig.nodes["n1"].left)

@@ -181,14 +181,14 @@ async def test_a_removal_that_would_stop_the_cluster_is_refused_and_says_why(thr
         await leader.control.remove(alive, force=False)
     with pytest.raises(Conflict, check=transcribed("2")):
         await leader.control.remove(alive, force=True)
-    await leader.control.remove(dead, force=False)
+    await leader.control.remove(dead, force=False, has_consent=True)
     assert dead not in three.voters()
 
 
 async def test_a_leader_removed_by_force_hands_over_and_the_next_one_removes_it(three: Rig) -> None:
     leader = await three.leader()
     contacted = next(node for node in three.nodes.values() if node is not leader)
-    await contacted.control.remove(leader.name, force=True)
+    await contacted.control.remove(leader.name, force=True, has_consent=True)
     assert (await three.leader()) is not leader
     assert leader.name not in three.voters()
     assert leader.name not in [m.id for m in (await three.leader()).coordinator.cluster.members()]
@@ -231,7 +231,7 @@ async def test_undoing_the_drain_cancels_a_leave(three: Rig) -> None:
     leader = await three.leader()
     leaver = next(node for node in three.nodes.values() if node is not leader)
     three.tasks.counts[leaver.name] = 1  # so that it is not drained
-    await leaver.control.leave()
+    await leaver.control.leave(has_consent=True)
     await until(lambda: leaver.name not in three.voters())
     await leader.control.drain(leaver.name, on=False)
     three.tasks.counts.clear()
@@ -245,7 +245,7 @@ async def test_a_node_rejected_as_removed_has_left_even_if_the_response_was_lost
     leader = await three.leader()
     leaver = next(node for node in three.nodes.values() if node is not leader)
     three.tasks.counts[leaver.name] = 1  # so that it never hears that it is drained
-    await leaver.control.leave()
+    await leaver.control.leave(has_consent=True)
     leaver.watch.set(None, leaver.watch.term + 1)
     three.links.refused.add((leader.name, leaver.name))
     await until(lambda: leaver.left)

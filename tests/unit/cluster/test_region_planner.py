@@ -53,7 +53,9 @@ async def test_voters_are_placed_the_leader_moves_home_and_the_witness_never_sta
             await asked.transfer_leadership("ap1")
         with pytest.raises(Conflict, check=transcribed("us1", "eu")):
             await asked.remove("us1", force=False)
-        assert (await asked.drain("us1", on=True)).detail == transcribed("--region ap --role")
+        assert (await asked.drain("us1", on=True, give_up_vote=True, has_consent=True)).detail == transcribed(
+            "--region ap --role"
+        )
 
         leader, witness = await rig.leader(), rig.nodes["ap1"].raft
         assert "ap1" not in leader.control._observer.successors(leader.control.membership.observe_now())

@@ -21,7 +21,7 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.errors import RequestInvalid
-from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23
+from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.resource_offer import ResourceOffer
 from node.sites import SITES_UNSUPPORTED, has_site
 from node.tenants import name_of
@@ -140,7 +140,7 @@ def _count_node_time(t: Transition) -> None:
 
 
 class DrainMember(Command, frozen=True, tag=19):
-    """Start or stop draining a member. A draining member gets no new work."""
+    """Start or stop draining a member. A draining member gets no new work, and gives up its vote."""
 
     id: str
     on: bool
@@ -166,6 +166,23 @@ class DrainMemberWithin(Command, frozen=True, tag=395):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("drainMember", self.id, f"within {self.within_s:g} s", True)
+
+
+class DrainMemberKeepingVote(Command, frozen=True, tag=699):
+    """Drain a member that remains a voter, as before a restart. See `DrainMemberWithin` for `within_s`."""
+
+    feature_level = LEVEL_0_24
+    id: str
+    within_s: float | None
+
+    def apply(self, t: Transition) -> CommandResponse:
+        if self.within_s is None:
+            return t.state.membership.drain(self.id, on=True, keeps_vote=True)
+        return t.state.membership.drain_by(self.id, t.now + self.within_s, t.now, keeps_vote=True)
+
+    def audit_description(self) -> AuditDescription:
+        when = "on" if self.within_s is None else f"within {self.within_s:g} s"
+        return AuditDescription("drainMember", self.id, when, True)
 
 
 class PauseMember(Command, frozen=True, tag=38):

@@ -87,6 +87,7 @@ class ClusterMember(Struct, array_like=True, frozen=True):
     paused: PauseInfo | None = None  # gets no new work, but remains a member
     offer: ResourceOffer | None = None  # for steps with `resources`; from feature level 14 on
     gone_by: float | None = None  # when the draining node will be shut down; from feature level 14 on
+    keeps_vote: bool = False  # while it drains; from feature level 21 on
 
 
 def token_id(hash: bytes) -> str:
@@ -242,12 +243,13 @@ class MembershipTables:
         known = self._require_member(id)
         return self._set(known, replace(known, up=False))
 
-    def drain(self, id: str, *, on: bool) -> ClusterMember:
+    def drain(self, id: str, *, on: bool, keeps_vote: bool = False) -> ClusterMember:
         """Start or stop draining a member. A draining member gets no new work."""
         known = self._require_member(id)
-        return self._set(known, replace(known, draining=on, gone_by=known.gone_by if on else None))
+        gone_by = known.gone_by if on else None
+        return self._set(known, replace(known, draining=on, gone_by=gone_by, keeps_vote=keeps_vote))
 
-    def drain_by(self, id: str, gone_by: float, now: float) -> ClusterMember:
+    def drain_by(self, id: str, gone_by: float, now: float, *, keeps_vote: bool = False) -> ClusterMember:
         """Drain a member that will be shut down at `gone_by`.
 
         An earlier deadline that is still in the future wins, because termination notices are repeated.
@@ -255,7 +257,7 @@ class MembershipTables:
         known = self._require_member(id)
         if known.gone_by is not None and known.gone_by > now:
             gone_by = min(gone_by, known.gone_by)
-        return self._set(known, replace(known, draining=True, gone_by=gone_by))
+        return self._set(known, replace(known, draining=True, gone_by=gone_by, keeps_vote=keeps_vote))
 
     def pause(self, id: str, paused: PauseInfo | None) -> ClusterMember:
         """Pause dispatching to a member, or resume it with None. Pausing again keeps the first pause."""
@@ -372,6 +374,7 @@ def _merge_report(report: ClusterMember, known: ClusterMember) -> ClusterMember:
         up=known.up,
         draining=known.draining,
         gone_by=known.gone_by,
+        keeps_vote=known.keeps_vote,
         paused=known.paused,
         key=known.key,
         token=known.token,

@@ -45,15 +45,29 @@ within_s_max: Final = 86_400.0  # The same limit as `--drain-time`.
 node_name_chars_max: Final = 300  # an id, a prefix of one, or host:port
 
 
+_CONSENT: Final = "Consent to a change after which the cluster tolerates fewer failures."
+
+
 class DrainBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/cluster/members/{id}/drain`. Set `on` to false to cancel a drain.
 
+    A voter keeps its vote, as it needs to for a restart. With `give_up_vote`, the vote moves to another node, or the
+    number of voters shrinks.
+
     `within_s` announces that the node will be gone in that many seconds. Tasks that will not finish by then move to
-    other nodes immediately.
+    other nodes immediately. So does the vote, if another node can take it.
     """
 
     on: bool = True
     within_s: Annotated[float, Meta(ge=0, le=within_s_max)] | None = None
+    give_up_vote: bool = False
+    reduce_fault_tolerance: Annotated[bool, Meta(description=_CONSENT)] = False
+
+
+class LeaveBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/cluster/leave`."""
+
+    reduce_fault_tolerance: Annotated[bool, Meta(description=_CONSENT)] = False
 
 
 class PauseBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -121,11 +135,18 @@ async def list_members(call: Call) -> Members:
 )
 async def drain(call: Call, body: DrainBody) -> Member:
     """Drain a node, so that it gets no new tasks, or cancel a drain. Name it by ID, ID prefix or host:port."""
-    if body.within_s is not None and not body.on:
-        message = "within_s starts a drain, and on=false cancels one; give only one of them"
-        raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
+    if not body.on and (body.within_s is not None or body.give_up_vote):
+        field = "give_up_vote" if body.within_s is None else "within_s"
+        message = f"{field} starts a drain, and on=false cancels one; give only one of them"
+        raise ApiError("invalid_value", message, problems=[Problem(field, message)])
     with _not_found_hint(_MEMBERS_LIST):
-        view = await call.node.admin.drain(_node_parameter(call), on=body.on, within_s=body.within_s)
+        view = await call.node.admin.drain(
+            _node_parameter(call),
+            on=body.on,
+            within_s=body.within_s,
+            give_up_vote=body.give_up_vote,
+            has_consent=body.reduce_fault_tolerance,
+        )
     return Member.of(view)
 
 
@@ -158,6 +179,7 @@ async def remove(
     revoke: Annotated[
         bool, Doc("Disconnect the node immediately, and rotate the keys that it knows.")
     ] = False,
+    reduce_fault_tolerance: Annotated[bool, Doc(_CONSENT)] = False,
 ) -> None:
     """Remove a node permanently. The response is 409 if it is alive and not drained.
 
@@ -166,9 +188,11 @@ async def remove(
     """
     with _not_found_hint(_MEMBERS_LIST):
         if revoke:
-            await call.node.admin.revoke(_node_parameter(call))
+            await call.node.admin.revoke(_node_parameter(call), has_consent=reduce_fault_tolerance)
         else:
-            await call.node.admin.remove(_node_parameter(call), force=force)
+            await call.node.admin.remove(
+                _node_parameter(call), force=force, has_consent=reduce_fault_tolerance
+            )
 
 
 @Route(
@@ -191,14 +215,13 @@ async def replace_trust(call: Call, body: TrustBody) -> TrustState:
     "leaveCluster",
     Permission.CLUSTER_ADMIN,
     statuses=(202,),
+    body_optional=True,
     problems=UPDATE_PROBLEMS,
     is_node_local=True,
 )
-async def leave(call: Call) -> Leaving:
+async def leave(call: Call, body: LeaveBody) -> Leaving:
     """Drain the node that receives this request, remove it from the cluster, and stop it."""
-    if call.request.body_exists:
-        await call.body()
-    await call.node.admin.leave()
+    await call.node.admin.leave(has_consent=body.reduce_fault_tolerance)
     return str(call.node.facts().get("node_id", ""))
 
 

@@ -93,7 +93,9 @@ class Member(Struct, frozen=True, kw_only=True):
             "leader."
         ),
     ]
-    drained: bool
+    drained: Annotated[
+        bool, Doc("Whether a draining node can be stopped: it has no tasks, and no majority needs it.")
+    ]
     expected_empty: Annotated[
         ExpectedRange,
         Doc("For a draining node, when its last task is expected to end. Null if a task has no estimate."),

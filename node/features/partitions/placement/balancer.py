@@ -56,7 +56,10 @@ class PartitionBalancer(VoterBalancer):
         term: int,
     ) -> AutopilotDecision:
         voters = [seat for seat in now.seats if seat.vote == "voter"]
-        is_healthy = all(is_eligible_voter(seat) and memory.health[seat.id].working for seat in voters)
+        is_healthy = all(
+            is_eligible_voter(seat) and not seat.draining and memory.health[seat.id].working
+            for seat in voters
+        )
         if term != self._term:
             self.advice = BalanceAdvice(self.advice.votes)
         if term != self._term or not is_healthy or any(seat.is_excused for seat in now.seats):

@@ -99,4 +99,10 @@ def merged_member(local: ClusterMember | None, shared: ClusterMember) -> Cluster
     """Combine what a member has reported to this partition with what operators have set in `default`."""
     if local is None or not local.up:
         return replace(shared, up=False)
-    return replace(local, draining=shared.draining, gone_by=shared.gone_by, paused=shared.paused)
+    return replace(
+        local,
+        draining=shared.draining,
+        gone_by=shared.gone_by,
+        keeps_vote=shared.keeps_vote,
+        paused=shared.paused,
+    )

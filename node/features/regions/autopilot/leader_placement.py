@@ -86,6 +86,7 @@ def possible_successors(
         if seat.vote == "voter"
         and seat.id != now.leader_id
         and is_eligible_voter(seat)
+        and not seat.draining
         and memory.health[seat.id].working
     ]
     return sorted(rank_successors(candidates, now, regions), key=lambda seat: seat.is_full)

@@ -440,7 +440,7 @@ class _Evaluation:
         groups = tuple(self._groups(self._is_viable, self.settings.replace_after_s))
         if self._optimistic_plan.is_needed or any(group.kind == "away" for group in groups):
             return ""
-        leaving = [seat.id for seat in self._voters if seat.draining]
+        leaving = [seat.id for seat in self._voters if seat.draining and not seat.keeps_vote]
         if (
             leaving
             or voter_placement.plan_placement(

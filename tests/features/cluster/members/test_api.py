@@ -101,6 +101,15 @@ async def test_a_live_node_is_removed_by_force_only(leader: Served) -> None:
     assert "w4aa" not in members_of(leader)
 
 
+@pytest.mark.parametrize("how", ["force", "revoke"])
+async def test_the_removal_of_a_voter_needs_consent(leader: Served, how: str) -> None:
+    status, answer = await call(leader, "DELETE", f"/v1/cluster/members/n2?{how}=1")
+    assert (status, answer["code"], "n2" in members_of(leader)) == (409, "consent_required", True)
+    assert (await call(leader, "DELETE", f"/v1/cluster/members/n2?{how}=1&reduce_fault_tolerance=1"))[
+        0
+    ] == 204
+
+
 async def test_a_node_is_revoked_and_keys_are_replaced(leader: Served) -> None:
     assert (await call(leader, "DELETE", "/v1/cluster/members/w4?revoke=1"))[0] == 204
     assert (leader.admin.calls, "w4aa" in members_of(leader)) == (["revoke"], False)
@@ -115,6 +124,10 @@ async def test_a_node_is_revoked_and_keys_are_replaced(leader: Served) -> None:
 async def test_leave_applies_to_the_node_that_receives_the_request(tenant: Tenant, rig: Rig) -> None:
     async with serve_member(tenant, rig, "n2") as second:
         status, answer = await call(second, "POST", "/v1/cluster/leave")
+        assert (status, answer["code"]) == (409, "consent_required")
+        status, answer = await call(
+            second, "POST", "/v1/cluster/leave", {answer["problems"][0]["path"]: True}
+        )
     assert (status, answer) == (202, {"leaving": "n2"})
     assert await until(lambda: [name for name, node in rig.nodes.items() if node.left]) == ["n2"]
 

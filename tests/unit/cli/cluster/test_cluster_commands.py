@@ -316,6 +316,16 @@ async def test_a_drain_can_be_awaited_and_undone(rig: Rig, leader: Served, comma
     assert leave_command_hint(on_loopback) == transcribed("thaiyyal-node cluster leave --node 127.0.0.1:7402")
 
 
+async def test_giving_up_a_vote_needs_confirmation_if_no_node_can_take_it(
+    leader: Served, rig: Rig, command: Command
+) -> None:
+    drain = ("drain", "n2", "--wait", "--node", leader.address)
+    assert ((await command(*drain)).status, rig.voters()) == (0, ["n1", "n2", "n3"])
+    status, _, err = await command(*drain, "--give-up-vote")
+    assert (status, err) == (2, transcribed("n2", "--yes"))
+    assert ((await command(*drain, "--give-up-vote", "--yes")).status, rig.voters()) == (0, ["n1", "n3"])
+
+
 async def test_leave_needs_exactly_one_node_address(tenant: Tenant, rig: Rig, command: Command) -> None:
     async with serve_member(tenant, rig, "n2") as second:
         status, _, err = await command("leave", "--node", f"{second.address},{DEAD}", "--yes")

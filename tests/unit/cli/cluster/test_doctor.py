@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,6 +17,8 @@ from cli.doctor.findings import HealthFinding
 from cli.doctor.probes import closed_ports, data_directory, sync_s
 from node.coordinator.leader.scheduling.queue_position import WaitingReason
 from node.errors import Unavailable
+from node.features.cluster.health.background import HealthService
+from node.features.cluster.health.problems import HealthReport
 from node.features.executions.blockers.queries import ListBlockers
 from node.features.executions.blockers.report import Blockers
 from node.language.messages import ResourceSize
@@ -28,7 +31,7 @@ from tests.support.rigs.cluster_rig import Rig
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal.api.approvals.decisions import ChangeRequest
-from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.api.cluster import Cluster, Member, MemberHealth, MemberProblem
 from thaiyyal.api.triggers.schedules import Calendar
 
 GIB = 1024**3
@@ -61,7 +64,7 @@ HEALTHY = HealthFacts(
     statuses={"n1": NODE_STATUS, "n2": NODE_STATUS},
     ports={"API port h:1 of n1": "", "cluster port h:2 of n1": ""},
     sync_s=0.001,
-    disk=(90 * GIB, 99 * GIB),
+    health=[MemberHealth(each.id, 90 * GIB, 99 * GIB, ()) for each in MEMBERS],
     now=datetime(2026, 1, 2, tzinfo=UTC),
 )
 
@@ -93,10 +96,46 @@ def found(facts: HealthFacts, check: str) -> HealthFinding:
     return finding
 
 
+def with_problem(facts: HealthFacts, kind: str, severity: str) -> HealthFacts:
+    problem = MemberProblem(kind, severity, "the text", "The advice.")
+    return replace(facts, health=[*HEALTHY.health[:2], MemberHealth("n3", GIB, 99 * GIB, (problem,))])
+
+
+@pytest.mark.parametrize(
+    ("kind", "severity", "check"),
+    [
+        ("disk", "fail", "disk"),
+        ("disk", "warn", "disk"),
+        ("slow_disk", "warn", "disk"),
+        ("damage", "fail", "disk"),
+        ("service", "warn", "services"),
+        ("partition", "fail", "services"),
+        ("unchecked", "warn", "services"),
+        ("of a later release", "fail", "services"),
+    ],
+)
+def test_a_problem_of_another_member_is_reported_with_its_id(kind: str, severity: str, check: str) -> None:
+    bad = [each for each in examine(with_problem(HEALTHY, kind, severity)) if each.verdict != "ok"]
+    assert bad == [HealthFinding(check, severity, "n3: the text", "The advice.")]
+
+
+def test_members_that_were_not_checked_do_not_count_as_healthy() -> None:
+    assert found(replace(HEALTHY, health="no voter responds"), "services").verdict == "warn"
+
+
+def test_a_stopped_partition_is_named_without_a_leader_and_recovery_is_not_advised() -> None:
+    for cluster in (None, replace(CLUSTER, leader_id=None)):
+        leaderless = replace(HEALTHY, cluster=cluster)
+        assert any("recover" in each.what_to_do for each in examine(leaderless))
+        facts = with_problem(leaderless, "partition", "fail")
+        assert found(facts, "services").verdict == "fail"
+        assert not any("recover" in each.what_to_do for each in examine(facts))
+
+
 def test_a_healthy_cluster_has_no_warnings() -> None:
     findings = examine(HEALTHY)
     assert [finding.check for finding in findings if finding.verdict != "ok"] == []
-    assert len(findings) == len({finding.check for finding in findings}) == 16
+    assert len(findings) == len({finding.check for finding in findings}) == 17
 
 
 @pytest.mark.parametrize(
@@ -211,10 +250,6 @@ def test_a_healthy_cluster_has_no_warnings() -> None:
             "warn",
             ["n3", "3600.0"],
         ),
-        (replace(HEALTHY, disk=(GIB, 99 * GIB)), "disk", "warn", ["1.0", "99"]),
-        (replace(HEALTHY, disk=(4 * GIB, 99 * GIB)), "disk", "warn", ["4.0", "99"]),
-        (replace(HEALTHY, disk=(GIB // 5, 99 * GIB)), "disk", "fail", ["0.2", "99"]),
-        (replace(HEALTHY, status={**STATUS, "raft": {"storage_full": True}}), "disk", "fail", []),
         (
             replace(
                 HEALTHY,
@@ -260,7 +295,6 @@ def test_each_problem_is_detected_and_comes_with_advice(
         ),
         (replace(HEALTHY, clocks={"n1": 0.0, "n2": 2.0}), "clocks"),
         (replace(HEALTHY, members=(*MEMBERS[:2], member("n3", draining=True))), "nodes"),
-        (replace(HEALTHY, disk=(8 * GIB, 99 * GIB)), "disk"),
         (replace(HEALTHY, calendars=[closed_until("2026-03-03"), closed_until(None)]), "closed days"),
         (replace(HEALTHY, calendars=[closed_until(None)]), "closed days"),
     ],
@@ -282,9 +316,9 @@ NO_CLUSTER_VIEW = HealthFacts(status=STATUS, cluster_error="no leader for 10 s")
 @pytest.mark.parametrize(
     ("facts", "ticked"),
     [
-        (ALONE, {"node", "versions", "python", "python steps", "ports", "disk speed", "disk"}),
+        (ALONE, {"node", "versions", "python", "python steps", "ports", "disk speed", "disk", "services"}),
         (NO_CLUSTER_VIEW, {"node"}),
-        (replace(HEALTHY, clocks={"n1": 99.0}, ports={}, sync_s=None, disk=None), {
+        (replace(HEALTHY, clocks={"n1": 99.0}, ports={}, sync_s=None, health=()), {
             "node", "leader", "losses survived", "stuck executions", "rescued attempts", "nodes", "versions",
             "python", "python steps", "replication", "queues", "certificates"}),
     ],
@@ -396,8 +430,10 @@ def set_api_addresses(served: Served, *urls: str) -> None:
 
 
 async def test_doctor_reads_the_clock_of_every_node_and_passes(
-    tenant: Tenant, rig: Rig, command: Command
+    tenant: Tenant, rig: Rig, command: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    reports = dict.fromkeys(("n1", "n2", "n3", "w4aa"), HealthReport())  # The rig has no gossip.
+    monkeypatch.setattr(HealthService, "survey", AsyncMock(return_value=reports))
     async with (
         serve_member(tenant, rig, "n1") as first,
         serve_member(tenant, rig, "n2", modules=["mysteps"]) as second,
