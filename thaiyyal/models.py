@@ -54,6 +54,15 @@ class Heartbeat:
 
 
 @dataclass(frozen=True, slots=True)
+class LateResult:
+    """The outcome of a write that arrived after its worker was declared lost. `error` is None if it succeeded."""
+
+    at: str
+    result: Any = None
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """State of one step."""
 
@@ -72,6 +81,7 @@ class Step:
     phase: str | None = None  # "compensation" or "finally"; None in the normal flow
     compensates: str | None = None  # the step whose compensation it belongs to
     heartbeat: Heartbeat | None = None
+    late_result: LateResult | None = None
 
 
 @dataclass(frozen=True, slots=True)

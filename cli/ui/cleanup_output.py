@@ -62,6 +62,8 @@ def cleanup_event_text(event: Event) -> str:
         case "write_resolved":
             reason = f": {detail['reason']}" if "reason" in detail else ""
             return ("took effect" if detail["took_effect"] else "no effect") + reason
+        case "late_result":
+            return f"failed with {detail['code']}" if "code" in detail else "succeeded"
         case "task_cut_off":
             waits = f", waiting for {detail['call']}" if "call" in detail else ""
             signal = f", handling signal {detail['signal_step']}" if "signal_step" in detail else ""

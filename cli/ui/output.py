@@ -551,6 +551,13 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
         result = f"held at {step.waits_for}"
     if step.in_doubt:
         result = f"in doubt: {result or 'it may have taken effect'}"
+    if (late := step.late_result) is not None:
+        outcome = value_text(late.result, width=60) if late.error is None else f"failed: {late.error}"
+        result = (
+            f"{result} (late result: {outcome})"
+            if result and result != outcome
+            else f"late result: {outcome}"
+        )
     if step.phase:
         role = f"compensates {step.compensates}" if step.compensates else "finally"
         result = f"{role}: {result}" if result else role

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from node.caller import Caller
-from node.coordinator.operations import HeartbeatView
+from node.coordinator.operations import HeartbeatView, LateResultView
 from node.coordinator.operations import Status as Status
 from node.coordinator.state.executions.start_options import KeyedSignal as KeyedSignal
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
@@ -156,6 +156,7 @@ class StepView(Struct, frozen=True, kw_only=True, array_like=True):
     phase: str = ""  # compensation | finally; "" in the normal flow
     compensates: str = ""  # The step whose compensation it belongs to.
     heartbeat: HeartbeatView | None = None
+    late_result: LateResultView | None = None
 
 
 class StepPlace(Struct, frozen=True, array_like=True):

@@ -240,6 +240,15 @@ class HeartbeatView(Struct, frozen=True, array_like=True):
     details: Annotated[BigValue, Doc("The value that the step passed, or null.")]
 
 
+@schema_name("LateResult")
+class LateResultView(Struct, frozen=True, array_like=True):
+    """The outcome of a write that arrived after its worker was declared lost."""
+
+    at: Annotated[Timestamp, Doc("The time at which it arrived.")]
+    result: Annotated[BigValue, Doc("The result of the write, or null if it failed.")]
+    error: Annotated[str | None, Doc("The error message, or null if the write succeeded.")]
+
+
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     """The reason why one step is not progressing. `code` is stable, `to_change` is the remedy, times are
     cluster time.

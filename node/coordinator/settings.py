@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from node.coordinator.state.feature_levels import LEVEL
-from node.coordinator.state.limits import Limits
+from node.coordinator.state.limits import WORKER_LEASE_S_MAX, WORKER_LEASE_S_MIN, Limits
 
 AUDIT_SEGMENT_RECORDS_MAX: Final = 1_000_000
 """The maximum number of records in one segment of the audit log."""
@@ -266,6 +266,8 @@ FLOW_LIMITS: Final = (
     "state_bytes_max",
     "state_bytes_per_tenant_max",
     "reserve_bytes",
+    "worker_lease_s",
+    "write_grace_s",
     "aging_s",
     "aging_every",
     "breaker_calls_min",
@@ -317,7 +319,13 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             )
         if name == "audit_segment_max" and value > AUDIT_SEGMENT_RECORDS_MAX:
             raise ValueError(f"{name} must be at most {AUDIT_SEGMENT_RECORDS_MAX}, not {text}")
-        if name in _REPLICATED_LIMITS:
+        if name == "worker_lease_s" and not WORKER_LEASE_S_MIN <= value <= WORKER_LEASE_S_MAX:
+            raise ValueError(
+                f"{name} must be from {WORKER_LEASE_S_MIN:g} to {WORKER_LEASE_S_MAX:g}, not {text}"
+            )
+        if name in ("worker_lease_s", "write_grace_s"):
+            replicated = msgspec.structs.replace(replicated, **{name: value})
+        elif name in _REPLICATED_LIMITS:
             group, limit = _REPLICATED_LIMITS[name]
             updated = msgspec.structs.replace(getattr(replicated, group), **{limit: value})
             replicated = msgspec.structs.replace(replicated, **{group: updated})

@@ -7,9 +7,9 @@ Every node has an agent, even if it has no runners. The agent follows the leader
 
 The agent sends a heartbeat every `heartbeat_s`. The leader acknowledges it only after a majority of the voters has
 confirmed its leadership. The lease expires `lease_s` after the last acknowledged heartbeat was *sent*. Another leader
-may then soon declare this node lost, so running writes are stopped and reported as lost to the next leader. Pure and
-read steps continue. In a multi-region cluster, the acknowledgement extends the lease
-(node/features/regions/scheduling/leases.py).
+may then soon declare this node lost, so no write starts, and those that another node may repeat are stopped and
+reported as lost. Other writes continue for their `grace_s`, and pure and read steps continue. The acknowledgement can
+extend the lease, for the limit `worker_lease_s` or for regions (node/features/regions/scheduling/leases.py).
 """
 
 from __future__ import annotations
@@ -72,6 +72,7 @@ OUTCOMES_PER_FRAME_MAX: Final = 4096
 lease_extension_s_max: Final = 10.0
 """The longest lease extension that a leader may grant. A longer one is ignored."""
 _OCCUPANCY_CHECK_S: Final = 0.1
+_GRACE_CHECK_S: Final = 0.1
 _BEAT_TOLERANCE_S: Final = 0.01  # A heartbeat can be slightly early or late.
 
 
@@ -87,8 +88,8 @@ class AgentSettings:
     """Heartbeat interval while the worker has no tasks and the cluster is idle. The first task triggers a heartbeat
     immediately."""
     lease_s: float = 1.5
-    """Time without an acknowledged heartbeat after which the worker stops its writes. Shorter than the leader's lease
-    by the time that stopping takes."""
+    """Time without an acknowledged heartbeat after which the worker stops its repeatable writes. Shorter than the
+    leader's lease by the time that stopping takes."""
     pause_grace_s: float = 0.2
     """Extra wait for a heartbeat acknowledgement after a process pause outlasted the lease. The leader may have paused
     too, or waited."""
@@ -111,8 +112,8 @@ class TaskPool(Protocol):
     ) -> None:
         """Stop an attempt. With `gently`, it is stopped only if it cooperates."""
 
-    def lose_writes(self, code: LostCode, reason: str) -> int:
-        """Stop all tasks that may write, and return their number."""
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float = math.inf) -> int:
+        """Stop the writes whose `grace_s` is at most `expired_s`, and return their number. Give back the others."""
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         """End the tasks that have not started as Lost. With `cancelled`, the others see `ctx.cancelled`."""
@@ -199,6 +200,7 @@ class WorkerAgent:
         self._had_grace = False
         self._is_idle = False  # according to the last acknowledgement
         self._lease: asyncio.TimerHandle | None = None
+        self._grace_check: asyncio.TimerHandle | None = None
         self._beat: asyncio.TimerHandle | None = None
         self._all_acknowledged = asyncio.Event()
         self._all_acknowledged.set()
@@ -596,15 +598,26 @@ class WorkerAgent:
             self._lease = self._loop.call_later(self._settings.pause_grace_s, self._check_lease)
             return
         self._had_grace = False
-        count = 0
-        if self._pool is not None:
-            reason = f"the worker had no leader for {self._lease_s:g} s and stopped the steps that may write"
-            count = self._pool.lose_writes("no_leader", reason)
-        self.writes_stopped_total += count
         log.warning(
             "this worker gets no response from a leader",
-            extra={"event": "worker.alone", "leader_id": self.leader_id, "writes_stopped": count},
+            extra={
+                "event": "worker.alone",
+                "leader_id": self.leader_id,
+                "writes_stopped": self._stop_writes(),
+            },
         )
+
+    def _stop_writes(self) -> int:
+        """Stop the writes whose grace period has ended. Repeats until the lease is renewed, or no task is left."""
+        if self._pool is None or not self.is_lease_expired:
+            return 0
+        expired_s = max(self._clock() - self.may_write_until, 0.0)
+        reason = f"the worker had no leader for {self._lease_s + expired_s:.1f} s and stopped the steps that may write"
+        count = self._pool.lose_writes("no_leader", reason, expired_s)
+        self.writes_stopped_total += count
+        if self._pool.running():
+            self._grace_check = self._loop.call_later(_GRACE_CHECK_S, self._stop_writes)
+        return count
 
     # ---- Status and shutdown -------------------------------------------------------------------------------
 
@@ -639,7 +652,7 @@ class WorkerAgent:
         Unacknowledged outcomes are lost with this process. The next leader decides what happens to their attempts.
         """
         self._closed = True
-        for handle in (self._beat, self._lease, self._occupancy_check):
+        for handle in (self._beat, self._lease, self._grace_check, self._occupancy_check):
             if handle is not None:
                 handle.cancel()
         self._beat = self._lease = None

@@ -67,6 +67,9 @@ class TaskFrame(Struct, frozen=True, array_like=True):
     keys: TaskKeys | None = None
     # Reserved resources. The task gets a dedicated runner with these limits.
     size: ResourceSize | None = None
+    grace_s: float = (
+        0.0  # how long a write that has started may continue after the worker's lease has expired
+    )
 
 
 LostCode = Literal[

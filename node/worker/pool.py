@@ -416,16 +416,19 @@ class WorkerPool:
             dispatch.gently = gently
             self._stop(dispatch, "cancelled", "the execution was cancelled")
 
-    def lose_writes(self, code: LostCode, reason: str) -> int:
-        """Stop all attempts that may write, because the leader may have given them up. Return their number.
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float = math.inf) -> int:
+        """Stop the writes that the leader may have given up, `expired_s` after the lease. Return their number.
 
         Each is reported as lost, with `started=False` if it had not reached a runner. An attempt that finishes first
-        keeps its result.
+        keeps its result. A write with a longer `grace_s` continues if it has started, and is given back otherwise.
         """
         count = 0
         for dispatch in list(self._tasks.values()):
             if dispatch.frame.effect == "write" and dispatch.key not in self._stopper.abandoned_writes:
                 if self._limited_runners.has_ended(dispatch):
+                    continue
+                if dispatch.frame.grace_s > expired_s:
+                    self.give_back([] if dispatch.returns_to_leader else [dispatch.key])
                     continue
                 count += 1
                 self._stopper.abandoned_writes[dispatch.key] = code, reason, dispatch.runner is not None

@@ -243,6 +243,12 @@ def step_object(step: StepView) -> dict[str, Any]:
     if step.heartbeat is not None:
         details = Raw(value_json(step.heartbeat.details))
         data["heartbeat"] = {"at": time_text(step.heartbeat.at), "details": details}
+    if (late := step.late_result) is not None:
+        data["late_result"] = {
+            "at": time_text(late.at),
+            "result": Raw(value_json(late.result)),
+            "error": late.error,
+        }
     return data
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
@@ -53,7 +54,7 @@ class InnerTaskPool(Protocol):
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
     ) -> None: ...
 
-    def lose_writes(self, code: LostCode, reason: str) -> int: ...
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float = ...) -> int: ...
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None: ...
 
@@ -179,7 +180,7 @@ class PayloadPool:
             self._submit_one(fetching[0])  # so that it ends as a cancelled task does
         self._pool.cancel(*key, gently=gently)
 
-    def lose_writes(self, code: LostCode, reason: str) -> int:
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float = math.inf) -> int:
         """See `InnerTaskPool`."""
         assert self._pool is not None
         lost: list[TaskOutcome] = []
@@ -190,7 +191,7 @@ class PayloadPool:
                 lost.append(TaskOutcome(*key, None, AttemptLoss(code, reason, False, False)))
         if lost:
             self._on_results(lost)
-        return len(lost) + self._pool.lose_writes(code, reason)
+        return len(lost) + self._pool.lose_writes(code, reason, expired_s)
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         """See `InnerTaskPool`."""

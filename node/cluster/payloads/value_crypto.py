@@ -279,7 +279,12 @@ def _map_encrypted_texts(found: Any, by: Callable[[str], str]) -> Any:
     if isinstance(found, str):
         return by(found) if ENCRYPTED_TEXT_MARKER in found else found
     # fast path: there can be thousands
-    if type(found) is StepView and found.error is None and found.waits_for is None:
+    if (
+        type(found) is StepView
+        and found.error is None
+        and found.waits_for is None
+        and found.late_result is None
+    ):
         return found
     if isinstance(found, Struct):
         changed = {}

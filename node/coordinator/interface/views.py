@@ -34,6 +34,7 @@ from node.coordinator.operations import (
     ForcedState,
     ForkOperation,
     ForkPreview,
+    LateResultView,
     Operation,
     PauseOperation,
     QueueDemand,

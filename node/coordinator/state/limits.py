@@ -5,6 +5,8 @@ Field order is the on-disk format, so add new fields at the end, with defaults.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -109,6 +111,10 @@ class DataLimits(Struct, array_like=True, frozen=True, kw_only=True):
     """Delay before erased data is scrubbed from the disks, so that erasures within this time share one scrub."""
 
 
+WORKER_LEASE_S_MIN: Final = 2.0
+WORKER_LEASE_S_MAX: Final = 9.0  # With the extension for regions, workers still accept the lease.
+
+
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     """All limits that `apply` enforces. They are replicated, and only the `Configure` command changes them."""
 
@@ -161,12 +167,19 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     drafts: DraftLimits = DraftLimits()
     signers: SignerLimits = SignerLimits()
     data: DataLimits = DataLimits()
+    worker_lease_s: float = WORKER_LEASE_S_MIN
+    """Silence after which a worker's reads and repeatable writes run elsewhere, from 2 to 9 s."""
+    write_grace_s: float = 20.0
+    """Silence after which a worker's unrepeatable writes are in doubt, unless its process is known to have died."""
 
     def at_level(self, level: int) -> Limits:
         """Return the limits with the fields of higher feature levels reset, because older members would drop those."""
         limits = self
         if level < LEVEL_0_24:  # Older members would not extend the retention of the existing payloads.
             limits = replace(
-                self, payloads=replace(self.payloads, history_keep_s=PayloadLimits().history_keep_s)
+                self,
+                payloads=replace(self.payloads, history_keep_s=PayloadLimits().history_keep_s),
+                worker_lease_s=WORKER_LEASE_S_MIN,
+                write_grace_s=Limits().write_grace_s,
             )
         return limits if level >= CLASSIFICATION_LEVEL else replace(limits, data=DataLimits())

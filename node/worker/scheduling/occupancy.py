@@ -31,7 +31,11 @@ def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: 
         if dispatch.runner is None:
             (queued if id(dispatch.queue) in full else preparing).append(dispatch.key)
         elif dispatch.profile is not None and dispatch.frame.size is None:
-            idle += dispatch.package is not None if dispatch.is_io else 1 - dispatch.profile.busy_share
+            idle += (
+                bool(dispatch.package or dispatch.profile.kind.python_steps)
+                if dispatch.is_io
+                else 1 - dispatch.profile.busy_share
+            )
     count = math.ceil(idle)
     extra = count if queued or preparing else count + min(count, _GROWTH_MAX)
     return Occupancy(extra, queued, preparing) if count or queued or preparing else None

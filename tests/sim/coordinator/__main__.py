@@ -9,6 +9,7 @@ python -m tests.sim.coordinator --crowds --seeds 1000     # limits, breakers, de
 python -m tests.sim.coordinator --regions --seeds 1000    # three regions, which are lost, cut off and drained
 python -m tests.sim.coordinator --payments --seeds 10000  # one node with real workflows, retries and an operator
 python -m tests.sim.coordinator --sagas --seeds 10000     # payments with compensations, races and business keys
+python -m tests.sim.coordinator --stalls --seeds 10000    # long pauses of workers, and late results
 
 `--processes 2` divides the seeds between two processes.
 """
@@ -28,7 +29,7 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.sim.coordinator import payment_world
+from tests.sim.coordinator import payment_world, stall_world
 from tests.sim.coordinator.approval_world import ApprovalWorld
 from tests.sim.coordinator.cluster_mutants import MUTANTS
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
@@ -52,6 +53,10 @@ def main() -> int:
     parser.add_argument("--regions", action="store_true")
     parser.add_argument("--payments", action="store_true")
     parser.add_argument("--sagas", action="store_true")
+    parser.add_argument(
+        "--late", action="store_true", help="with --payments or --sagas: lost workers report late"
+    )
+    parser.add_argument("--stalls", action="store_true")
     parser.add_argument("--processes", type=int, default=1)
     mutants = {mutant.name: mutant for mutant in MUTANTS}
     parser.add_argument(
@@ -95,9 +100,13 @@ def play(options: argparse.Namespace, kind: type[ClusterWorld]) -> int:
 def try_seed(options: argparse.Namespace, kind: type[ClusterWorld], seed: int) -> Counter[str] | None:
     """Run one seed, and return its counts. If it fails, print the reason and return None."""
     try:
+        if options.stalls:
+            return stall_world.simulate(seed).totals()
         if options.payments or options.sagas:
             writes = SagaWorld if options.sagas else payment_world.PaymentWorld
-            return payment_world.simulate(seed, checks_recordings=seed % 10 == 0, kind=writes).totals()
+            return payment_world.simulate(
+                seed, checks_recordings=seed % 10 == 0, kind=writes, has_late_results=options.late
+            ).totals()
         memory = Path("/dev/shm")
         with tempfile.TemporaryDirectory(dir=memory if memory.exists() else None) as directory:
             return totals_of(simulate(seed, Path(directory), faults_s=options.faults_s, kind=kind))

@@ -218,6 +218,7 @@ class SimNode:
                 stir=lambda: self._log().record_activity(),
                 rests=lambda: self._log().rests,
                 settings=RemoteSettings(),
+                is_dead=self._refuses_connections,
             )
             coordinator.on_members = self.workers.members_changed
         self.agent = agent = WorkerAgent(
@@ -247,6 +248,10 @@ class SimNode:
             process.spawn(telling, "facts")
         else:
             agent.set_pool(self.pool)
+
+    async def _refuses_connections(self, address: str) -> bool:
+        process = self.world.nodes[address.partition(":")[0]].process
+        return process is None or not process.alive
 
     def _facts(self) -> facts.NodeFacts:
         return facts.NodeFacts(wall=self.clock.wall())
@@ -354,7 +359,12 @@ class ClusterWorld:
         self.long_steps = self.rng.random() < 0.3
         self.workflows = Workflows(random.Random(f"{seed}/workflows"))
         self.settings = Settings(
-            limits=Limits(write_window=self.rng.choice([1, 3, 64])),
+            limits=Limits(
+                write_window=self.rng.choice([1, 3, 64]),
+                write_grace_s=random.Random(f"{seed}/grace").choice(
+                    [2.0, 3.0, 20.0]
+                ),  # Pauses outlast the short ones.
+            ),
             flush_interval_s=self.rng.choice([0.1, 1.0]),
             encode_slice=5,
             retry_s=0.1,

@@ -133,7 +133,13 @@ class PaymentWorker(SimWorker):
                 )
         if not self.gone and world.point(self.epoch) and world.rng.random() < 0.003:
             self._leave()
+        if world.has_late_results and not self.gone and world.rng.random() < 0.05:
+            self._leave()
         self._report(outcome)
+        if world.has_late_results and self.gone:
+            await asyncio.sleep(2.0 + world.rng.choice([0.1, 1.0, 5.0]) * world.rng.random())
+            world.actions["late"] += 1
+            await world.ask(lambda engine: engine.leader.late_outcomes.deliver(self.id, [outcome]))
 
     async def _result(self, key, task):
         plan = self.world.plan(self.engine, task.plan_hash)
@@ -157,6 +163,8 @@ class PaymentWorld(World):
     """Two orders, and an operator who acts at random until their executions and all children have ended."""
 
     generator = Workflows
+    has_late_results = False
+    """Whether workers are often lost, and report their outcomes afterwards."""
 
     def __init__(self, seed, directory, *, checks_recordings=False):
         super().__init__(seed, directory)
@@ -363,7 +371,8 @@ class PaymentWorld(World):
         done, in_doubt = set(settled), set()
         for id, place in self.places.items():
             for step in (await engine.executions.get(id, steps=True)).steps:
-                if step.status in ("completed", "skipped") and not step.in_doubt:
+                has_late_result = step.late_result is not None and step.late_result.error is None
+                if has_late_result or (step.status in ("completed", "skipped") and not step.in_doubt):
                     done.add((id, step.id, step.path))
             if len(place) == 1 or id in self.retried or id in independent:
                 writes = (await explain_execution(engine, id)).writes
@@ -393,7 +402,7 @@ async def _without_thread(function, *arguments):
     return function(*arguments)
 
 
-def simulate(seed, *, checks_recordings=False, kind=PaymentWorld):
+def simulate(seed, *, checks_recordings=False, kind=PaymentWorld, has_late_results=False):
     """Run and check one seed, and return its world."""
 
     async def main(world):
@@ -406,6 +415,7 @@ def simulate(seed, *, checks_recordings=False, kind=PaymentWorld):
 
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
         world = kind(seed, Path(directory), checks_recordings=checks_recordings)
+        world.has_late_results = has_late_results
         errors = _Errors(world)
         logging.getLogger("node").addHandler(errors)
         watching = world.recordings.watching() if world.recordings is not None else contextlib.nullcontext()

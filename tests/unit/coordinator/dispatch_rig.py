@@ -206,8 +206,10 @@ class FakePool:
         if key in self.frames:
             self.finish(key, stopped())
 
-    def lose_writes(self, code: Any, reason: str) -> int:
-        keys = [key for key, frame in self.frames.items() if frame.effect == "write"]
+    def lose_writes(self, code: Any, reason: str, expired_s: float) -> int:
+        writes = [key for key, frame in self.frames.items() if frame.effect == "write"]
+        keys = [key for key in writes if self.frames[key].grace_s <= expired_s]
+        self.give_back([key for key in writes if key not in keys])
         for key in keys:
             self.finish(key, AttemptLoss(code, reason, True, False))
         return len(keys)
@@ -315,6 +317,7 @@ class Node(Worker):
             rests=lambda: cluster.rests,
             settings=RemoteSettings(),
             gossip_alive=lambda _: True,
+            is_dead=cluster.is_dead,
         )
         self.coordinator.on_members = self.workers.members_changed
         self.on_time = self.coordinator.leader.observe_time
@@ -400,6 +403,11 @@ class Cluster:
         self.nodes[node_id].coordinator.on_raft_event(LeaderReady(self.term))
 
     # ---- nodes
+
+    async def is_dead(self, address: str) -> bool:
+        node_id = address.partition(":")[0]
+        found = self.nodes.get(node_id) or self.workers.get(node_id)
+        return found is not None and found.pool.agent is None
 
     def add_voter(self, node_id: str, *, wall_ahead: float = 0.0, **settings: Any) -> Node:
         node = Node(self, node_id, Clock(EPOCH + wall_ahead), Settings(flush_interval_s=0.2, **settings))

@@ -74,7 +74,7 @@ class FakePool:
     def cancel(self, *key: object, gently: bool = False) -> None:
         self.cancelled.append(key)
 
-    def lose_writes(self, code: str, reason: str) -> int:
+    def lose_writes(self, code: str, reason: str, expired_s: float) -> int:
         self.losses.append(code)
         return sum(frame.effect == "write" for frame in self.frames)
 

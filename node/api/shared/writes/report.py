@@ -275,6 +275,8 @@ class _ExecutionWrites:
                 segment, place = program.call_segments[step], place_key(step, (number,))
                 if program.writes[segment] and place not in self._entries.in_doubt:
                     retained = self._entries.retained_keys.get(place)
+                    if retained is not None and retained.late:
+                        continue
                     suffix = retained.key_suffix if retained else f":g{x.generation + 1}"
                     yield self._sent_as(segment, (number,), place + suffix)
         elif self._is_retried:
@@ -295,7 +297,8 @@ class _ExecutionWrites:
                 dead = scope.attempts.get(segment)
                 attempt = Attempt(segment, generation=dead.generation + 1 if dead is not None else 0)
                 place = place_key(program.last_steps[segment], scope.path)
-                yield self._sent_as(segment, scope.path, place + key_suffix(x, program, scope, attempt))
+                if (retained := self._entries.retained_keys.get(place)) is None or not retained.late:
+                    yield self._sent_as(segment, scope.path, place + key_suffix(x, program, scope, attempt))
             elif is_loop(program, segment):
                 yield from self._unsent_in_loop(x, scope, segment)
 

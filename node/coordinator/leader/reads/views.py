@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
 from node.coordinator.leader.reads.cleanup_views import cleanup_view, handler_steps
-from node.coordinator.operations import HeartbeatView
+from node.coordinator.operations import HeartbeatView, LateResultView
+from node.coordinator.run.encoded_values import NIL
 from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
 from node.coordinator.state.cost.usage import decode_usage, sum_usages
 from node.coordinator.state.executions.deadletters import letter_id
@@ -195,6 +196,7 @@ class _StepDraft:
         "finished_at",
         "heartbeat",
         "in_doubt",
+        "late_result",
         "started_at",
         "status",
         "usages",
@@ -211,6 +213,7 @@ class _StepDraft:
         self.waits_for: str | None = None
         self.usages: list[Usage] = []
         self.heartbeat: HeartbeatView | None = None
+        self.late_result: LateResultView | None = None
 
 
 def _attempt_usages(x: Execution) -> Iterator[Usage]:
@@ -252,6 +255,13 @@ def step_views(
             state.in_doubt = True
             if state.status == "cancelled" or (state.status == "pending" and (x.status or write.path)):
                 state.status = "outcome_unknown"
+    for lost in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
+        if (result := lost.result) is not None and lost.step in plan.step_ids:
+            state = found.setdefault((plan.step_ids.index(lost.step), lost.path), _StepDraft())
+            value, error = result.outputs.get(lost.output, NIL), result.error
+            state.late_result = LateResultView(
+                lost.arrived_at, value, None if error is None else error.message
+            )
     order = sorted(found)
     if x.calls is not None and plan.code_step is not None:
         found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.
@@ -272,9 +282,11 @@ def step_views(
             phase="" if step not in handlers else "compensation" if handlers[step] else "finally",
             compensates=handlers.get(step, ""),
             heartbeat=state.heartbeat,
+            late_result=state.late_result,
         )
         for (step, path), state in ((key, found[key]) for key in order)
         if not path
+        or state.late_result is not None
         or state.status != "pending"  # The outcome of such a step was lost when its loop was summarized.
     ]
 

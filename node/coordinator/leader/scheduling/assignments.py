@@ -32,6 +32,10 @@ class Assignments:
         """Return whether the attempt is assigned to any worker."""
         return key in self.assigned
 
+    def is_hedged(self, key: AttemptKey) -> bool:
+        """Return whether two workers run the attempt."""
+        return key in self._hedged
+
     def has(self, worker_id: str, key: AttemptKey) -> bool:
         """Return whether the attempt is assigned to this worker."""
         worker = self._workers.get(worker_id)
@@ -86,6 +90,7 @@ class Assignments:
             handed = worker.dispatched.pop(key, None)
             if handed is not None:
                 worker.work_s = worker.work_s - handed[1] if worker.dispatched else 0.0
+                worker.slots_taken -= handed[1] > 0
             if worker.stopping:
                 worker.stopping.pop(key, None)
             if worker.finishing:

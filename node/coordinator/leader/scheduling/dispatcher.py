@@ -40,6 +40,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.handover import active_attempt
 from node.coordinator.run.retries.in_doubt_writes import repeat_expiry
+from node.coordinator.run.retries.lost_writes import late_success, may_outlast_grace
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
@@ -64,6 +65,9 @@ _WAIT_CHARS_MAX: Final = 1000
 _EXPIRED_REPEAT_TEXT: Final = (
     "it is not known whether the step took effect, and it was not repeated, because the service may have forgotten "
     "its idempotency key by now; check the service before you retry it"
+)
+_MIGRATED_TEXT: Final = (
+    "the step has taken effect, but its late result belongs to another version; resolve the step"
 )
 _SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
 
@@ -203,11 +207,36 @@ class Dispatcher:
         if ready.execution.paused is not None or ready.execution.is_migrating:
             self._submit(c.AttemptWithheld(*key_of(ready)))
             return
+        if ready.execution.retry_state is not None and self._take_late_result(ready):
+            return
         self._enqueue(ready, again=again)
         policy = ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.schedule_to_start_s is not None:
             waited = self._cluster_clock.now() - ready.attempt.since
             self._set_start_deadline(key_of(ready), max(policy.schedule_to_start_s - waited, 0.0))
+
+    def _take_late_result(self, ready: ReadyAttempt) -> bool:
+        """Complete a write with the result that a lost attempt has delivered, and return whether it has one."""
+        x, key = ready.execution, key_of(ready)
+        write = late_success(x, ready.program.last_steps[key[1]], key[2])
+        if write is None or write.result is None:
+            return False
+        if ready.attempt.stage == Stage.QUEUED:
+            self._request_grants([key])
+        elif write.plan == x.plan:
+            self._submit(
+                c.Completed(*key, write.result, None, write.node), size=sum(map(len, write.values()))
+            )
+        else:
+            self._submit(
+                c.Completed(
+                    *key,
+                    failure_result(
+                        self._replica.state, key, "outcome_unknown", _MIGRATED_TEXT, retryable=False
+                    ),
+                )
+            )
+        return True
 
     def redispatch(self, ready: ReadyAttempt) -> None:
         """Requeue an unassigned attempt that certainly did not run, or withdraw it if it should no longer run."""
@@ -623,7 +652,12 @@ class Dispatcher:
         for decorator in state.extensions[TaskDecorator]:
             if state.more[decorator.table]:
                 task = decorator.decorate(task, ready, state, now)
-        return TaskFrame(task, effect, x.tenant, workflow, keys, size)
+        grace_s = 0.0
+        if ready.attempt.failures >= program.unrepeatable_from[segment] and state.level >= LEVEL_0_24:
+            grace_s = math.inf
+            if not may_outlast_grace(x, program, segment):
+                grace_s = max(state.limits.write_grace_s - state.limits.worker_lease_s, 0.0)
+        return TaskFrame(task, effect, x.tenant, workflow, keys, size, grace_s)
 
 
 def _fit_everywhere(attempts: list[ReadyAttempt], workers: Iterable[Worker]) -> bool:
@@ -648,6 +682,7 @@ def _are_alike(attempts: list[ReadyAttempt]) -> bool:
             ready.program.policies[ready.attempt.segment] is not None
             or x.paused is not None
             or x.is_migrating
+            or (x.retry_state is not None and x.retry_state.lost_writes)
             or x.priority != first.priority
             or x.tenant != first.tenant
         ):

@@ -96,6 +96,21 @@ def _accounts(
     return account, account.inner.account(flow, weight)
 
 
+def _worker_for(ready: ReadyAttempt, candidates: Candidates) -> Worker | None:
+    """Return the best worker. One at which an unrepeatable write would wait counts as full for the rest of the pass.
+
+    Otherwise, later tasks could be prefetched to that worker forever.
+    """
+    program, segment = ready.program, ready.attempt.segment
+    cost_s = program.costs_s[segment]
+    worker = candidates.best(ready, cost_s)
+    if ready.attempt.failures >= program.unrepeatable_from[segment] and not program.awaits[segment]:
+        while worker is not None and not worker.would_start_soon(cost_s):
+            worker.left = 0
+            worker = candidates.best(ready, cost_s)
+    return worker
+
+
 class Scheduler:
     """Owns the ready queues and the workers. All methods must be called on the event loop."""
 
@@ -367,7 +382,7 @@ class Scheduler:
                     if self.selector is None
                     else self.selector.candidates(needed, now, at)
                 )
-            best = found.best(ready, ready.program.costs_s[key[1]])
+            best = _worker_for(ready, found)
             if best is None or (lane.tenant and not self.quotas.admits(entry)):
                 if order is None:
                     break
@@ -419,7 +434,7 @@ class Scheduler:
                 else:
                     worker = None
             elif candidates is not None and not rest and ready.attempt.stage != Stage.QUEUED:
-                worker = candidates.best(ready, ready.program.costs_s[key[1]])
+                worker = _worker_for(ready, candidates)
                 if worker is not None:
                     worker.left -= 1
             if worker is None:
@@ -445,6 +460,7 @@ class Scheduler:
         worker.running[key] = ready
         worker.dispatched[key] = at, work_s
         worker.work_s += work_s
+        worker.slots_taken += work_s > 0
         self.assignments.assigned[key] = worker
         self.dispatched_total += 1
         queue.dispatched_total += 1

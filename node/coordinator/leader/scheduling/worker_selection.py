@@ -40,6 +40,8 @@ SHORT_TASK_S: Final = 0.0002
 """The total CPU time for sending a task to another node and receiving its report. A shorter task stays local."""
 LOCAL_WORK_S: Final = 0.004
 """The work per slot up to which short tasks stay local. They then wait no longer than a round trip would take."""
+WRITE_WAIT_S: Final = 0.005
+"""How long an unrepeatable write may wait for a slot at its worker. If that worker is lost, it is in doubt."""
 
 
 class WorkerSink(Protocol):
@@ -100,6 +102,7 @@ class Worker:
         "since",
         "sink",
         "slots",
+        "slots_taken",
         "stopping",
         "votes",
         "waiting",
@@ -142,6 +145,7 @@ class Worker:
         self.dispatched: dict[AttemptKey, tuple[float, float]] = {}
         """The dispatch time and the estimated work of each attempt that `assign` has given to this worker."""
         self.work_s = 0.0  # The sum of that estimated work.
+        self.slots_taken = 0  # The number of those attempts that are not known to be async.
         self.waiting: dict[AttemptKey, tuple[str, float]] = {}
         """The store that each blocked attempt waits for, and when that was reported. These do not count as
         prefetched.
@@ -169,6 +173,19 @@ class Worker:
             if self.waiting or self.occupancy.extra:
                 limit = min(limit + max(len(self.waiting), self.occupancy.extra), self.capacity)
         return limit - len(self.running) - len(self.reserved) + len(self.holding)
+
+    def would_start_soon(self, cost_s: float) -> bool:
+        """Return whether one more task with this estimated cost would get a slot within `WRITE_WAIT_S`."""
+        if self.window is None:
+            return True
+        granted, tasks = len(self.reserved), len(self.running)
+        adopted = tasks - len(self.dispatched)
+        if not adopted and self.work_s + granted * cost_s <= self.slots * (WRITE_WAIT_S + self.way_s):
+            return True
+        return (
+            min(self.slots_taken + adopted, tasks - len(self.holding) - self.occupancy.extra) + granted
+            < self.slots
+        )
 
     @property
     def reserved_resources(self) -> ResourceSize:

@@ -71,7 +71,7 @@ class LeaseRenewer:
 
     def on_heartbeat(self, peer: str, beat: Heartbeat) -> None:
         remote = self._table.sessions.get(peer)
-        if remote is None or beat.epoch > remote.epoch:
+        if remote is None or beat.epoch > remote.epoch or remote.is_suspended:
             if peer not in self._table.refused:
                 # It was declared lost or its report is missing, so it must report again.
                 self._announce_leadership(peer)
@@ -138,10 +138,14 @@ class LeaseRenewer:
                 time, level = self._leader.cluster_time, self._leader.cluster_level
                 vault, rests = self._vault_index(), self._rests()
                 for peer, (remote, epoch, sent_at) in beats.items():
-                    if self._table.sessions.get(peer) is remote and remote.epoch == epoch:
+                    if (
+                        self._table.sessions.get(peer) is remote
+                        and remote.epoch == epoch
+                        and not remote.is_suspended
+                    ):
                         taken = (term, epoch, sent_at, time, level, vault, rests)
-                        if peer in self._table.extended_leases:
-                            self._port.send(peer, HeartbeatTakenFar(*taken, self._table.lease_extension_s))
+                        if longer_s := self._table.granted_extension_s(peer):
+                            self._port.send(peer, HeartbeatTakenFar(*taken, longer_s))
                         else:
                             self._port.send(peer, HeartbeatTaken(*taken))
                         remote.is_confirmed, remote.acknowledged_at, remote.rests = (

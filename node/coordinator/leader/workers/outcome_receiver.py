@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.proposer import CommitReceipt
@@ -15,7 +17,15 @@ from node.worker.task_protocol import Outcomes, OutcomesTaken, TaskPort
 class OutcomeReceiver:
     """Passes outcomes to reports.py, and acknowledges each batch once it is committed."""
 
-    def __init__(self, leader: Leader, port: TaskPort, table: SessionTable, departures: Departures) -> None:
+    def __init__(
+        self,
+        leader: Leader,
+        port: TaskPort,
+        table: SessionTable,
+        departures: Departures,
+        spawn: Callable[[Coroutine[Any, Any, None], str], None],
+    ) -> None:
+        self._spawn = spawn
         self._leader = leader
         self._port = port
         self._table = table
@@ -54,7 +64,14 @@ class OutcomeReceiver:
             self._departures.deadlines.take_outcomes(
                 self._leader.scheduler.workers[peer], message.outcomes, receipt
             )
-        self._leader.reports.handle_outcomes(peer, message.outcomes, receipt)
+        if unassigned := self._leader.reports.handle_outcomes(peer, message.outcomes, receipt):
+            self._spawn(self._deliver_late(peer, unassigned, receipt), f"late results of {peer}")
+        else:
+            receipt.settle()
+
+    async def _deliver_late(self, peer: str, outcomes: list[TaskOutcome], receipt: CommitReceipt) -> None:
+        if self._leader.late_outcomes is not None:
+            await self._leader.late_outcomes.deliver(peer, outcomes)
         receipt.settle()
 
     def _acknowledge_outcomes(self) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
 
 from node.coordinator.leader.proposer import CommitReceipt, Proposer
 from node.coordinator.leader.scheduling.dispatcher import Dispatcher
@@ -16,12 +17,23 @@ from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.retries.lost_writes import late_success
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import AttemptKey, Execution, Stage
 from node.coordinator.state.executions.scopes import scopes_of
-from node.worker.messages import AttemptLoss
+from node.worker.messages import AttemptLoss, TaskOutcome
 
 log = logging.getLogger(__name__)
+
+
+class LateOutcomes(Protocol):
+    """Handles the attempts of a worker that returns after they were declared lost."""
+
+    async def may_continue(self, keys: Sequence[AttemptKey]) -> set[AttemptKey]:
+        """Return those of the attempts whose results would still resolve a doubt, and that may run to their end."""
+
+    async def deliver(self, worker_id: str, outcomes: Sequence[TaskOutcome]) -> None:
+        """Commit the outcomes that belong to lost writes, and ignore the others."""
 
 
 class AttemptRecovery:
@@ -60,7 +72,15 @@ class AttemptRecovery:
         # A pause begins with no write in flight, and no leader dispatches one until it ends.
         no_write_is_out = self._placement.no_writes_in_flight() or bool(self._replica.state.pause)
         for item in ready:
-            if no_write_is_out and item.program.writes[item.attempt.segment] and should_run(item):
+            program, segment = item.program, item.attempt.segment
+            if (
+                program.writes[segment]
+                and (
+                    no_write_is_out
+                    or late_success(item.execution, program.last_steps[segment], item.scope.path)
+                )
+                and should_run(item)
+            ):
                 self._dispatcher.push(item)
             elif takeover is not None and item.attempt.stage == Stage.ACTIVE:
                 takeover.hold(item)
@@ -125,15 +145,16 @@ class AttemptRecovery:
             reason = "the link to the worker broke before the task reached it"
             self._reports.handle_loss(key, ready, AttemptLoss("not_taken", reason, False, False))
 
-    def decide_takeover(self, receipt: CommitReceipt) -> None:
+    def decide_takeover(self, receipt: CommitReceipt, *, spares_writes: bool = False) -> None:
         """Decide on the unclaimed attempts, once all live workers have reported or the wait has timed out.
 
-        `receipt` tracks the resulting commands.
+        `receipt` tracks the resulting commands. With `spares_writes`, unrepeatable writes stay undecided.
         """
-        takeover, self._takeover = self._takeover, None
-        if takeover is None:
+        if (takeover := self._takeover) is None:
             return
-        verdict = takeover.decide()
+        verdict = takeover.decide(spares_writes=spares_writes)
+        if takeover.is_decided:
+            self._takeover = None
         self._scheduler.quotas.unknown_tenants.clear()
         had_their_turn = verdict.above_window(self._replica.state.limits.write_window)
         for ready in verdict.not_running:

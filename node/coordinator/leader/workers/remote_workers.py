@@ -4,6 +4,9 @@
     Report ──► MemberUp is committed, unless the state is up to date ──► Welcome ──► Tasks, by credits
     silence for `lease_s`, or a connection that stays down ──► its attempts are Lost, then MemberDown
 
+A silent worker that has unrepeatable writes is first only *suspended*: it loses its other attempts, and retains those
+writes for a grace period (write_grace.py). A new report ends the suspension.
+
 The order of commits makes the next takeover safe. Every loss is committed before the following MemberDown, or before
 the MemberUp of that node's next session. A member that is not up in the state therefore has no attempts, and a welcomed
 session has nothing in doubt from earlier sessions.
@@ -33,15 +36,18 @@ from node.coordinator.leader.workers.outcome_receiver import OutcomeReceiver
 from node.coordinator.leader.workers.session_sink import SessionSink
 from node.coordinator.leader.workers.sessions import RemoteSettings, SessionTable, WorkerSession
 from node.coordinator.leader.workers.takeover import TakeOver
+from node.coordinator.leader.workers.write_grace import WriteGrace
 from node.coordinator.run.commands.members import check_site_supported
 from node.coordinator.state.cluster.members import SITE_REFUSED
 from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError
 from node.feature_levels import COST_LEVEL
 from node.language.messages import ResourceSize
 from node.resource_offer import ResourceOffer
 from node.worker.task_protocol import (
     CancelAttempts,
+    GiveBack,
     Heartbeat,
     Lead,
     Misplaced,
@@ -73,6 +79,7 @@ class RemoteWorkers:
         settings: RemoteSettings | None = None,
         gossip_alive: Callable[[str], bool] | None = None,
         vault_index: Callable[[], int] = lambda: 0,
+        is_dead: Callable[[str], Awaitable[bool]] | None = None,
     ) -> None:
         """Register with the task port and the leader.
 
@@ -84,6 +91,7 @@ class RemoteWorkers:
         - `stir` keeps the log from going idle, because a worker that runs tasks needs its full lease.
         - `gossip_alive` only distinguishes `deaf` from `down` in the statistics.
         - `vault_index` returns `Replica.vault_index`, which is sent with tasks and acknowledgements.
+        - `is_dead` returns whether the process at a cluster address is known to have died.
         """
         self._leader = leader
         self._port = port
@@ -97,16 +105,18 @@ class RemoteWorkers:
         self._since = self._announced_at = 0.0
         self._lost_heard_at: dict[str, float] = {}  # Last contact with each worker that is still lost.
         self._decided = asyncio.Event()
+        self._decisions = CommitReceipt(self._decided.set)
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._has_published_offers = False
         self._was_calm = False  # As of the last tick.
         self._background: set[asyncio.Task[None]] = set()
-        self._table = SessionTable(leader, self._settings)
+        self._grace = WriteGrace(leader, is_dead, self._spawn)
+        self._table = SessionTable(leader, self._settings, self._grace)
         self._sessions = self._table.sessions
         self._members = MemberRecorder(leader, self._settings)
         self._departures = Departures(leader, port, self._table)
-        self._outcomes = OutcomeReceiver(leader, port, self._table, self._departures)
+        self._outcomes = OutcomeReceiver(leader, port, self._table, self._departures, self._spawn)
         self._renewer = LeaseRenewer(
             leader=leader,
             port=port,
@@ -151,6 +161,8 @@ class RemoteWorkers:
         self._table.term = self._term_now()
         self._since = self._announced_at = self._loop.time()
         self._decided = asyncio.Event()
+        self._decisions = CommitReceipt(self._decided.set)
+        self._grace.lead()
         self._leader.demand.is_known = False
         self._table.update_lease_extensions()
         self._has_published_offers = self._leader.cluster_level >= COST_LEVEL
@@ -256,7 +268,7 @@ class RemoteWorkers:
         else:
             remote.report, remote.ended = report, report.ended
             remote.capacity, remote.heard_at, remote.down_at = report.capacity, now, None
-            remote.is_admitted = remote.is_confirmed = False
+            remote.is_admitted = remote.is_confirmed = remote.is_suspended = False
         self._departures.note_stop(remote, report.left_s, now)
         if remote.is_attached:
             self._leader.scheduler.workers[peer].capabilities = report.info.means
@@ -311,25 +323,41 @@ class RemoteWorkers:
     def _adopt(self, remote: WorkerSession) -> None:
         """Assign the reported attempts to the worker, and make it stop those that are outdated or run elsewhere."""
         to_stop = self._leader.recovery.adopt(remote.peer, remote.report.running, remote.ended)
-        if to_stop and self._departures.left_s(remote) is not None:  # It may have missed their handover.
-            self._departures.give_up(remote.peer, to_stop)
-            return
         hedged = [key for key in to_stop if self._leader.scheduler.assignments.is_running(key)]
-        if hedged:
-            self._port.send(remote.peer, CancelAttempts(self._table.term, hedged, True))
-        if len(to_stop) > len(hedged):
-            not_hedged = [key for key in to_stop if key not in hedged]
-            self._port.send(remote.peer, CancelAttempts(self._table.term, not_hedged))
+        if outdated := [key for key in to_stop if key not in hedged]:
+            self._port.send(remote.peer, GiveBack(self._table.term, outdated))
+            self._spawn(self._stop_outdated(remote, outdated), f"stop tasks of {remote.peer}")
+        self._stop(remote, hedged, gently=True)
+
+    async def _stop_outdated(self, remote: WorkerSession, keys: list[AttemptKey]) -> None:
+        """Stop the attempts that the state does not wait for, except for writes whose results are still of use."""
+        late = self._leader.late_outcomes
+        spared = set() if late is None else await late.may_continue(keys)
+        is_running = self._leader.scheduler.assignments.has
+        self._stop(remote, [key for key in keys if key not in spared and not is_running(remote.peer, key)])
+
+    def _stop(self, remote: WorkerSession, keys: list[AttemptKey], *, gently: bool = False) -> None:
+        if keys and self._departures.left_s(remote) is not None:  # It may have missed their handover.
+            self._departures.give_up(remote.peer, keys)
+        elif keys:
+            self._port.send(remote.peer, CancelAttempts(self._table.term, keys, gently))
 
     def _finish_takeover_if_due(self) -> None:
-        takeover = self._leader.recovery.takeover
-        if takeover is not None and (
-            takeover.can_decide
-            or self._loop.time() - self._since >= self._settings.takeover_s + self._table.lease_extension_s
-        ):
-            receipt = CommitReceipt(self._decided.set)
-            self._leader.recovery.decide_takeover(receipt)
-            receipt.settle()
+        if (takeover := self._leader.recovery.takeover) is None:
+            return
+        waited_s, spares_writes = self._loop.time() - self._since, False
+        if not takeover.can_decide:
+            if waited_s >= self._settings.link_grace_s:  # This starts the probes before the lease ends.
+                waits = [
+                    self._table.waits_for_writes(id, self._since) for id in sorted(takeover.awaited_writers)
+                ]
+                spares_writes = any(waits)
+            if waited_s < self._settings.takeover_s + self._table.longer_lease_s:
+                return
+        if not (spares_writes and takeover.has_only_writes):
+            self._leader.recovery.decide_takeover(self._decisions, spares_writes=spares_writes)
+            if takeover.is_decided:
+                self._decisions.settle()
 
     def _is_current(self, remote: WorkerSession, report: Report) -> bool:
         return self._sessions.get(remote.peer) is remote and remote.report is report
@@ -452,8 +480,11 @@ class RemoteWorkers:
         self._schedule_tick()
         for remote in list(self._sessions.values()):
             reason = "" if was_calm else self._table.why_lost(remote, now)
-            if reason:
+            waits = (reason or remote.down_at is not None) and self._waits_for_writes(remote)
+            if reason and not waits:
                 self._lose(remote, reason)
+            elif reason:
+                self._suspend(remote, reason)
             else:
                 self._table.set_capacity(remote)
                 self._departures.review(remote)
@@ -470,8 +501,35 @@ class RemoteWorkers:
             for peer in self._port.peers_up():
                 if peer not in self._sessions:
                     self._announce_leadership(peer)
-        if now - self._since >= settings.lease_s + self._table.lease_extension_s:
+        if now - self._since >= settings.lease_s + self._table.longer_lease_s:
             self._give_up_silent_members()
+
+    def _waits_for_writes(self, remote: WorkerSession) -> bool:
+        return (
+            remote.peer in self._leader.membership.members
+            and self._leader.roster.has_writes(remote.peer, only_unrepeatable=True)
+            and self._table.waits_for_writes(remote.peer, remote.heard_at)
+        )
+
+    def _suspend(self, remote: WorkerSession, reason: str) -> None:
+        """Commit the loss of a silent worker's attempts, except for its unrepeatable writes."""
+        if remote.is_suspended:
+            return
+        remote.is_suspended = True
+        self._renewer.forget(remote.peer)
+        self._table.set_capacity(remote)
+        log.warning(
+            "a worker is silent; waiting for its writes",
+            extra={"event": "coordinator.worker_silent", "worker_id": remote.peer, "reason": reason},
+        )
+        self._hand_over_if_leaving(remote)
+        self._leader.roster.suspend(remote.peer, reason, remote.losses)
+
+    def _hand_over_if_leaving(self, remote: WorkerSession) -> None:
+        if self._departures.left_s(remote) is not None:
+            self._departures.deadlines.on_worker_gone(
+                self._leader.scheduler.workers[remote.peer], remote.losses
+            )
 
     def _give_up_silent_members(self) -> None:
         """Declare members down that are up in the state but have not reported to this leader."""
@@ -501,25 +559,29 @@ class RemoteWorkers:
         event = self._members.losing.get(peer)
         if event is None:
             event = self._members.losing[peer] = asyncio.Event()
-        settled = asyncio.Event()
-        receipt = CommitReceipt(settled.set)
         if remote.is_attached:
-            if self._departures.left_s(remote) is not None:
-                self._departures.deadlines.on_worker_gone(self._leader.scheduler.workers[peer], receipt)
+            if remote.is_suspended:
+                reason = (
+                    f"the worker was silent for {self._loop.time() - remote.heard_at:.0f} s"
+                    if is_down
+                    else reason
+                )
+            self._hand_over_if_leaving(remote)
             self._departures.deadlines.forget(peer)
-            self._leader.roster.detach(peer, reason, receipt)
-        receipt.settle()
-        self._spawn(
-            self._members.after_losses(peer, event, settled, reason if is_down else ""), f"lose {peer}"
-        )
+            self._leader.roster.detach(peer, reason, remote.losses)
+        remote.losses.settle()
+        work = self._members.after_losses(peer, event, remote.losses_committed, reason if is_down else "")
+        self._spawn(work, f"lose {peer}")
 
     async def expel(self, node_id: str) -> None:
         """Prepare a member's removal by committing its attempts as lost and the member as down. Only a leader can.
 
         A silent member's extended lease is waited out first, because gossip declares a node dead before that lease
-        ends.
+        ends. So is the grace period of its writes.
         """
-        if self._table.lease_extension_s and self.status_of(node_id) not in ("up", "joining"):
+        while (remote := self._sessions.get(node_id)) is not None and remote.is_suspended:  # noqa: ASYNC110
+            await asyncio.sleep(self._settings.tick_s)
+        if self._table.longer_lease_s and self.status_of(node_id) not in ("up", "joining"):
             while self._table.term and self._table.may_write(node_id):  # noqa: ASYNC110 - leases are polled
                 await asyncio.sleep(self._settings.tick_s)
         remote = self._sessions.get(node_id)

@@ -89,8 +89,12 @@ class ReportHandler:
 
     def handle_outcomes(
         self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: CommitReceipt | None = None
-    ) -> None:
-        """Process the attempts that ended at a worker. Duplicates are harmless."""
+    ) -> list[TaskOutcome]:
+        """Process the attempts that ended at a worker, and return those that were not assigned to it.
+
+        These are duplicates, which are harmless, or belong to attempts that were declared lost.
+        """
+        unassigned: list[TaskOutcome] = []
         worker = self._scheduler.workers.get(worker_id)
         now = self._loop.time()
         time = self._cluster_clock.now()
@@ -113,6 +117,8 @@ class ReportHandler:
             if outcome.lost is not None and outcome.lost.started and not outcome.is_io:
                 lost_us = self.count_lost(worker, key, entry)
             ready = self._assignments.release(worker_id, key)
+            if ready is None:
+                unassigned.append(outcome)
             details, silent = None, False
             if key not in self._assignments.assigned:  # Otherwise it is hedged, and is still monitored.
                 details, silent = self._dispatcher.heartbeats.pop(key)
@@ -154,6 +160,7 @@ class ReportHandler:
         self.early_turns.send()
         if len(self._scheduler):
             self._dispatcher.schedule()
+        return unassigned
 
     def _early_turn(
         self, key: AttemptKey, outcome: TaskOutcome, worker: Worker | None, now: float, time: float
@@ -408,7 +415,7 @@ class ReportHandler:
             return
         self.requeues[key] = times
         # Do not prefer the local worker again if it could not start there.
-        ready.program.record_duration(key[1], None)
+        ready.program.record_duration(key[1], None, is_io=ready.program.awaits[key[1]])
         delay = backoff_s(times - 1, self._settings.requeue_delay_s, self._settings.requeue_delay_s_max)
         self._leadership.later(delay, lambda: self._dispatcher.redispatch(ready))
 

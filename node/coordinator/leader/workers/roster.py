@@ -19,7 +19,9 @@ from node.coordinator.leader.scheduling.worker_selection import Worker, WorkerSi
 from node.coordinator.leader.workers.reports import ReportHandler
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.coordinator.settings import Settings
+from node.coordinator.state.effects import ReadyAttempt
 from node.feature_levels import ANALYTICS_LEVEL
 
 
@@ -90,28 +92,46 @@ class WorkerRoster:
         if worker is not None:
             self._dispatcher.heartbeats.suspend(worker.running)
 
+    def suspend(self, worker_id: str, reason: str, receipt: CommitReceipt) -> None:
+        """Record the attempts of a worker whose lease has ended as lost, except for its unrepeatable writes."""
+        worker, assignments = self._scheduler.workers[worker_id], self._scheduler.assignments
+        for key, ready in list(worker.running.items()):
+            if not is_unrepeatable(ready.program, ready.attempt):
+                if not assignments.is_hedged(key):
+                    self._record_loss(worker, ready, reason, receipt)
+                assignments.release(worker_id, key)
+        self.suspend_heartbeats(worker_id)
+        self._dispatcher.schedule()
+
     def detach(self, worker_id: str, reason: str, receipt: CommitReceipt | None = None) -> None:
         """Remove a worker whose lease has ended. Its attempts are recorded as lost, and may have run."""
-        node = worker_id if self._replica.state.level >= ANALYTICS_LEVEL else None
-        worker = self._scheduler.workers.get(worker_id)
-        for ready in self._scheduler.remove_worker(worker_id):
-            key = key_of(ready)
-            self._breakers.release_probe(key)
-            self._hedging.on_ended(ready, succeeded=False)
-            details, _ = self._dispatcher.heartbeats.pop(key)
-            lost = c.Lost(
-                *key, "worker_lost", reason, False, details, node, self._reports.count_lost(worker, key)
-            )
-            self._proposer.submit(lost, receipt=receipt)
+        if (worker := self._scheduler.workers.get(worker_id)) is not None:
+            for ready in self._scheduler.remove_worker(worker_id):
+                self._record_loss(worker, ready, reason, receipt)
         self._dispatcher.schedule()
+
+    def _record_loss(
+        self, worker: Worker, ready: ReadyAttempt, reason: str, receipt: CommitReceipt | None
+    ) -> None:
+        key, node = key_of(ready), worker.id if self._replica.state.level >= ANALYTICS_LEVEL else None
+        self._breakers.release_probe(key)
+        self._hedging.on_ended(ready, succeeded=False)
+        details, _ = self._dispatcher.heartbeats.pop(key)
+        lost = c.Lost(
+            *key, "worker_lost", reason, False, details, node, self._reports.count_lost(worker, key)
+        )
+        self._proposer.submit(lost, receipt=receipt)
 
     def forget(self, worker_id: str) -> None:
         """Remove a worker after losing the leadership. The next leader decides on its attempts."""
         self._scheduler.remove_worker(worker_id)
 
-    def has_writes(self, worker_id: str) -> bool:
+    def has_writes(self, worker_id: str, *, only_unrepeatable: bool = False) -> bool:
         """Return whether the worker runs an attempt that may write."""
         worker = self._scheduler.workers.get(worker_id)
         return worker is not None and any(
-            ready.program.writes[ready.attempt.segment] for ready in worker.running.values()
+            is_unrepeatable(ready.program, ready.attempt)
+            if only_unrepeatable
+            else ready.program.writes[key[1]]
+            for key, ready in worker.running.items()
         )

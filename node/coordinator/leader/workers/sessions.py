@@ -6,6 +6,9 @@ import asyncio
 from dataclasses import dataclass
 
 from node.coordinator.leader.leader import Leader
+from node.coordinator.leader.proposer import CommitReceipt
+from node.coordinator.leader.workers.write_grace import WriteGrace
+from node.coordinator.state.limits import WORKER_LEASE_S_MIN
 from node.worker.task_protocol import Report
 
 
@@ -13,7 +16,7 @@ from node.worker.task_protocol import Report
 class RemoteSettings:
     """The leader's timeouts for workers. Those in node/worker/agent.py are chosen to match.
 
-    `TaskPlacer.lease_extensions` can extend `lease_s`, `write_stop_s` and `takeover_s`.
+    `TaskPlacer.lease_extensions` and the limit `worker_lease_s` can extend `lease_s`, `write_stop_s` and `takeover_s`.
     """
 
     lease_s: float = 2.0
@@ -66,6 +69,11 @@ class WorkerSession:
         self.rests = False  # The last acknowledgement let it idle, so little of its lease remains.
         self.pending_batches: set[int] = set()  # Outcome batches that are not applied yet.
         self.stops_at: float | None = None  # The shutdown time that it has announced.
+        self.is_suspended = (
+            False  # Its lease has ended, and it has only unrepeatable writes until it reports again.
+        )
+        self.losses_committed = asyncio.Event()
+        self.losses = CommitReceipt(self.losses_committed.set)  # It is settled when the session ends.
 
     @property
     def epoch(self) -> int:
@@ -75,8 +83,9 @@ class WorkerSession:
 class SessionTable:
     """Holds the sessions of the current term. Decides whether a worker can take tasks, and whether it is lost."""
 
-    def __init__(self, leader: Leader, settings: RemoteSettings) -> None:
+    def __init__(self, leader: Leader, settings: RemoteSettings, grace: WriteGrace) -> None:
         self._leader = leader
+        self._grace = grace
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self.term = 0  # 0 while this node does not lead.
@@ -97,11 +106,12 @@ class SessionTable:
             remote.is_admitted
             and remote.is_confirmed
             and remote.down_at is None
+            and not remote.is_suspended
             and member is not None
             and not member.draining
             and member.paused is None
             # With an extended lease, it would otherwise get tasks for seconds after it has failed.
-            and not (self.lease_extension_s and self._loop.time() - remote.heard_at > self._settings.fresh_s)
+            and not (self._loop.time() - remote.heard_at > self._settings.fresh_s and self.longer_lease_s)
         )
         self._leader.roster.set_capacity(remote.peer, remote.capacity if accepts_tasks else 0)
 
@@ -109,6 +119,22 @@ class SessionTable:
         leader = self._leader
         self.leases_level = leader.cluster_level
         self.extended_leases, self.lease_extension_s = leader.placement.lease_extensions(leader.cluster_time)
+
+    @property
+    def longer_lease_s(self) -> float:
+        """The time that the leader adds to `lease_s`, `write_stop_s` and `takeover_s`."""
+        return self.lease_extension_s + self._grace.longer_s()[0]
+
+    def granted_extension_s(self, peer: str) -> float:
+        """Return the time that a worker adds to its lease."""
+        configured_s = self._leader.state.limits.worker_lease_s - WORKER_LEASE_S_MIN
+        return configured_s + (self.lease_extension_s if peer in self.extended_leases else 0.0)
+
+    def waits_for_writes(self, node_id: str, silent_since: float) -> bool:
+        """Return whether a silent node's unrepeatable writes are still within their grace period."""
+        lease_s, grace_s = self._grace.longer_s()
+        silent_s = self._loop.time() - silent_since - self.lease_extension_s - self._settings.lease_s
+        return grace_s > max(silent_s, lease_s) and not self._grace.has_died(node_id, silent_since)
 
     def have_all_sent_heartbeats(self) -> bool:
         """Return whether every member that is up has had a heartbeat acknowledged by this leader."""
@@ -119,9 +145,9 @@ class SessionTable:
         settings = self._settings
         if remote.peer not in self._leader.membership.members and remote.is_attached:
             return "the node was removed from the cluster"
-        silent_s = now - remote.heard_at - self.lease_extension_s
+        silent_s = now - remote.heard_at - self.longer_lease_s
         if silent_s > settings.lease_s:
-            return f"the worker was silent for {settings.lease_s + self.lease_extension_s:g} s"
+            return f"the worker was silent for {settings.lease_s + self.longer_lease_s:g} s"
         stopped = silent_s > settings.write_stop_s or not self._leader.roster.has_writes(remote.peer)
         if remote.down_at is not None and now - remote.down_at > settings.link_grace_s and stopped:
             return f"the link to the worker was lost for {settings.link_grace_s:g} s"

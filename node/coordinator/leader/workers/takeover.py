@@ -10,6 +10,8 @@ members that are up have reported their attempts, or the wait times out:
 "On no member" is proven only if all reports are complete. Doubt remains if a member was unreachable, has restarted
 since it was last accepted (its earlier attempts may have run), or was removed while the attempt was ACTIVE. A member on
 which the `TaskPlacer` has blocked writes raises no doubt about writes.
+
+Unrepeatable writes are decided in a second round, because the leader waits longer for them (write_grace.py).
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import AttemptKey
 
@@ -46,7 +49,7 @@ class TakeoverVerdict:
 
 
 class TakeOver:
-    """Holds the attempts whose location is unknown after a leader change. It decides once, and is then empty."""
+    """Holds the attempts whose location is unknown after a leader change."""
 
     def __init__(
         self,
@@ -69,6 +72,7 @@ class TakeOver:
         self._without_writes = frozenset(without_writes)
         self._doubt_before = doubt_before
         self.is_decided = False
+        self.has_only_writes = False  # The first round has left the unrepeatable writes.
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -83,6 +87,11 @@ class TakeOver:
     def awaited(self) -> frozenset[str]:
         """Members that have not reported."""
         return frozenset(self._awaited)
+
+    @property
+    def awaited_writers(self) -> frozenset[str]:
+        """Members that have not reported, and may run writes."""
+        return frozenset(self._awaited - self._without_writes)
 
     @property
     def can_decide(self) -> bool:
@@ -105,13 +114,17 @@ class TakeOver:
             if not continuous:
                 self._restarted.add(worker_id)
 
-    def decide(self) -> TakeoverVerdict:
+    def decide(self, *, spares_writes: bool = False) -> TakeoverVerdict:
         """Classify the pending attempts by the reports so far. The caller acts on the verdict."""
         unknown = self._awaited | self._restarted
         no_write_is_unknown = unknown <= self._without_writes
-        pending = list(self._pending.values())
-        self._pending.clear()
-        self.is_decided = True
+        spared = {
+            key: ready
+            for key, ready in self._pending.items()
+            if spares_writes and is_unrepeatable(ready.program, ready.attempt)
+        }
+        pending = [ready for key, ready in self._pending.items() if key not in spared]
+        self._pending, self.is_decided, self.has_only_writes = spared, not spared, bool(spared)
         verdict = TakeoverVerdict()
         for ready in pending:
             is_known = no_write_is_unknown if ready.program.writes[ready.attempt.segment] else not unknown

@@ -33,12 +33,14 @@ from node.coordinator.run.commands.executions import (
     Withdrawn,
 )
 from node.coordinator.run.commands.interventions import Intervene
+from node.coordinator.run.commands.late_results import LateResult
 from node.coordinator.run.commands.members import (
     AdmitMember,
     CountNodeTime,
     CreateToken,
     DeleteNamedClient,
     DrainMember,
+    DrainMemberKeepingVote,
     DrainMemberWithin,
     MemberDown,
     MemberUp,
@@ -113,6 +115,7 @@ __all__ = [
     "DeleteSecret",
     "DeleteWorkflow",
     "DrainMember",
+    "DrainMemberKeepingVote",
     "DrainMemberWithin",
     "DropDefinitions",
     "DropPayloads",
@@ -123,6 +126,7 @@ __all__ = [
     "ForkAt",
     "GrantWrites",
     "Intervene",
+    "LateResult",
     "Lost",
     "MemberDown",
     "MemberUp",

@@ -52,7 +52,7 @@ def apply_result(
     held_us: int = 0,
 ) -> None:
     """Apply the result of an active attempt."""
-    problem = _problem(program, attempt, result, t.state)
+    problem = result_problem(program, attempt, result, t.state)
     spawn = result.spawn
     if (
         not problem
@@ -198,7 +198,7 @@ def _done(
         scope_done(t, x, program, scope)
 
 
-def _problem(program: Program, attempt: Attempt, result: SegmentResult, state: State) -> str | None:
+def result_problem(program: Program, attempt: Attempt, result: SegmentResult, state: State) -> str | None:
     """Return why a result is invalid, or None. Runners execute untrusted code, so every report is checked."""
     steps = program.step_sets[attempt.segment]
     if not steps.issuperset(result.outputs):

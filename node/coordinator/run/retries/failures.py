@@ -28,6 +28,7 @@ from node.coordinator.run.retries.in_doubt_writes import (
     repeat_expiry,
 )
 from node.coordinator.run.retries.loop_locations import with_loop_location
+from node.coordinator.run.retries.lost_writes import WORKER_UNREACHABLE, is_unrepeatable, remember_lost_write
 from node.coordinator.run.retries.saved_progress import drop_resume, save_outcome
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
@@ -38,6 +39,7 @@ from node.coordinator.state.executions.scopes import is_stopping, size_of
 from node.feature_levels import (
     ERROR_PORT_VARIABLES_LEVEL,
     LEVEL_0_23,
+    LEVEL_0_24,
     LOOP_FAILURE_ATTRIBUTION_LEVEL,
     TEMPLATES_LEVEL,
 )
@@ -183,6 +185,8 @@ def lose_attempt(
     leave_active(t, x, program, attempt)
     if x.key_rows:
         t.state.extensions.only(ValueProtection).attempt_lost(t, x, program, attempt.segment)
+    if t.state.level >= LEVEL_0_24 and error.code in WORKER_UNREACHABLE and is_unrepeatable(program, attempt):
+        remember_lost_write(x, program, scope, attempt)
     if is_stopping(x, program, scope, attempt):
         note_error(t, x, program, scope, attempt, None, is_lost=True)
         note_doubt(t, x, program, scope, attempt, None)

@@ -23,7 +23,7 @@ from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, place_key
+from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, lost_key, place_key
 from node.feature_levels import (
     CONNECTIONS_LEVEL,
     IN_DOUBT_WRITES_LEVEL,
@@ -183,8 +183,14 @@ def note_error(
         earlier = in_doubt_write(x, program, scope, attempt.segment)
         sent_at = attempt.since if is_lost else t.now
         since = earlier.since if earlier is not None else sent_at if t.state.level >= LEVEL_0_24 else 0.0
-        write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt), since)
-        retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
+        state, lost = retry_state_of(x), lost_key(attempt.segment, scope.path, attempt.number)
+        state.in_doubt[place_key(step, scope.path)] = InDoubtWrite(
+            step,
+            scope.path,
+            key_suffix(x, program, scope, attempt),
+            since,
+            lost=lost if lost in state.lost_writes else "",
+        )
         attempt.is_unsure = True
         if x.saga is not None:
             register_compensation(t, x, program, scope, attempt)

@@ -97,6 +97,8 @@ def resolved_by_key(x: Execution, key: str) -> None:
     """End the doubt about one write, or about the writes of one child. A retry still continues that child."""
     if (state := x.retry_state) is not None:
         state.in_doubt.pop(key, None)
+        if key in state.retained_keys and state.retained_keys[key].late:  # That result has been compensated.
+            del state.retained_keys[key]
         if key in state.children:
             state.children[key].may_be_in_doubt = False
 

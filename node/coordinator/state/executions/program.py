@@ -6,6 +6,7 @@ and the leader's local estimates change afterwards.
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final, NamedTuple
 
 from node.language.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
@@ -71,6 +72,14 @@ def key_expressions(plan: ControlPlan) -> tuple[str, ...]:
 
 def _item_key(text: str | None) -> str:
     return text if text is not None and uses_item(text) else ""
+
+
+def _unrepeatable_from(segment: SegmentPlan, retry: RetryPolicy) -> float:
+    if segment.effect != "write":
+        return math.inf
+    if "outcome_unknown" in retry.non_retryable:
+        return 0
+    return math.inf if segment.repeatable else retry.max_attempts - 1
 
 
 class OutEdge(NamedTuple):
@@ -143,6 +152,7 @@ class Program:
         "terminals",
         "timeouts",
         "undo_of",
+        "unrepeatable_from",
         "workflow_concurrency",
         "workflow_rate",
         "writes",
@@ -177,6 +187,10 @@ class Program:
             for segment in plan.segments
         )
         self.retries: Final = tuple((p.retry if p else None) or _ONE_ATTEMPT for p in self.policies)
+        self.unrepeatable_from: Final = tuple(
+            map(_unrepeatable_from, plan.segments, self.retries, strict=True)
+        )
+        """The number of failures from which each segment is a write that nothing repeats if its worker is lost."""
         self.keys: Final = key_expressions(plan)
         self.is_keyed: Final = plan.key is not None or plan.window is not None
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
@@ -243,7 +257,7 @@ class Program:
         """
         self.runs_python: Final[dict[int, bool]] = {}
         """The leader's cache of whether each segment runs Python code. It is not replicated."""
-        self.awaits: Final = [False] * len(plan.segments)
+        self.awaits: Final = [each == "http" for each in self.last_types]
         """Whether each segment is known to spend its time only waiting for I/O."""
         self.shares: Final = tuple(
             ShareRule(self._key(p.fairness.key), p.fairness.weight, _item_key(p.fairness.key))

@@ -6,7 +6,11 @@ migration does not change them.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import Struct
+
+from node.language.messages import SegmentResult
 
 
 class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False, omit_defaults=True):
@@ -17,6 +21,7 @@ class InDoubtWrite(Struct, array_like=True, frozen=True, gc=False, omit_defaults
     key_suffix: str  # the part of its idempotency key that follows the step ID and the loop path
     since: float = 0.0  # when its key was first sent without a known outcome; from feature level 21
     repeat_until: float = 0.0  # when its pending automatic repeat expires; 0: none. From feature level 21
+    lost: str = ""  # the key of the `LostWrite` of its latest attempt, if there is one
 
 
 class RetainedKey(Struct, array_like=True, frozen=True, gc=False):
@@ -25,6 +30,28 @@ class RetainedKey(Struct, array_like=True, frozen=True, gc=False):
     step: str
     path: tuple[int, ...]
     key_suffix: str
+    late: str = (
+        ""  # the key of a `LostWrite` that has succeeded; the step takes that result instead of running
+    )
+
+
+class LostWrite(Struct, array_like=True):
+    """An attempt of an unrepeatable write whose worker was lost, but may still report. From feature level 21."""
+
+    step: str
+    path: tuple[int, ...]
+    plan: bytes  # the definition that the step numbers in `result` refer to
+    output: int  # the number of the step
+    node: str | None  # the worker, if the leader knew it
+    may_continue: bool  # nothing else starts because it was given up, so it may run to its end
+    is_resent: bool  # an earlier attempt was in doubt already
+    arrived_at: float = 0.0  # 0: its outcome has not arrived
+    result: SegmentResult | None = None
+
+    def values(self) -> Iterator[bytes]:
+        """Yield the values of its result. They do not count towards `Execution.held`."""
+        if self.result is not None:
+            yield from filter(None, (*self.result.outputs.values(), self.result.state))
 
 
 class ChildLink(Struct, array_like=True, gc=False):
@@ -53,14 +80,22 @@ class RetryState(Struct, array_like=True):
     children: dict[str, ChildLink] = {}
     lost_loops: dict[str, LostLoop] = {}
     loop_edits: int = 0  # how often a loop was redriven with an edited input
-    retained_keys: dict[str, RetainedKey] = {}  # from feature level 21
+    retained_keys: dict[str, RetainedKey] = {}  # from feature level 21, like the next field
+    lost_writes: dict[str, LostWrite] = {}  # by `lost_key`
 
     @property
     def size(self) -> int:
         """The number of entries."""
-        return len(self.in_doubt) + len(self.children) + len(self.lost_loops) + len(self.retained_keys)
+        return sum(
+            map(len, (self.in_doubt, self.children, self.lost_loops, self.retained_keys, self.lost_writes))
+        )
 
 
 def place_key(step: str, path: tuple[int, ...]) -> str:
     """Return the text that identifies a step in one loop iteration. It is also part of the idempotency key."""
     return f"{step}:{'.'.join(map(str, path))}" if path else step
+
+
+def lost_key(segment: int, path: tuple[int, ...], attempt: int) -> str:
+    """Return the text that identifies a lost attempt. An attempt's number is not reused after a migration."""
+    return f"{place_key(str(segment), path)}#{attempt}"

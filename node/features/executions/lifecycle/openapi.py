@@ -19,7 +19,8 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
-from node.coordinator.interface.views import Status, StepStatus
+from node.api.openapi.type_schemas import SchemaBuilder
+from node.coordinator.interface.views import LateResultView, Status, StepStatus
 
 _DEFINITION: Final[Json] = {
     "oneOf": [{"required": ["workflow"]}, {"required": ["workflow_id"]}],
@@ -209,9 +210,14 @@ SCHEMAS: Final[dict[str, Json]] = {
                 **ref("Heartbeat"),
                 "description": "Absent unless the running attempt has sent one.",
             },
+            "late_result": {
+                **ref("LateResult"),
+                "description": "Absent unless the outcome of a write arrived after its worker was declared lost.",
+            },
         },
-        optional=("phase", "compensates", "heartbeat"),
+        optional=("phase", "compensates", "heartbeat", "late_result"),
     ),
+    "LateResult": SchemaBuilder().inline(LateResultView),
     "ExecutionError": object_of(
         {
             "code": TEXT,

@@ -178,7 +178,7 @@ class SchemaRelations:
         """
         steps = [each.selection_for("Step") for each in selection.fields if each.resolver.prop == "steps"]
         shows = not selection.props.isdisjoint(_MAY_BE_CLASSIFIED) or any(
-            not each.props.isdisjoint({"error", "heartbeat"}) for each in steps
+            not each.props.isdisjoint({"error", "heartbeat", "late_result"}) for each in steps
         )
         given = {
             **(more or {}),

@@ -30,7 +30,7 @@ from node.coordinator.interface.usage import decode_usage, encode_usage
 from node.features.privacy.classification.recipes import ReencryptionRecipe, StepRecipe
 from node.features.privacy.classification.values import ValueReencryptor
 from node.language import codec
-from node.language.messages import StepError
+from node.language.messages import SegmentResult, StepError
 from node.language.v2.expressions.grammar import fields_read_in
 from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.classified_inputs import classes_of_input, hash_classified_keys
@@ -139,6 +139,8 @@ class RecordReencryptor:
             await self._encrypt_saga(x.saga)
         if x.calls is not None:
             await self._encrypt_history(x.calls)
+        for write in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
+            write.result = write.result and await self._encrypt_late_result(write.result)
         x.error = self._encrypt_error(x.error)
         x.journal = [self._encrypt_entry(_without_input_hash(entry)) for entry in x.journal]
         if x.paused is not None and x.paused.by == BY_POLICY:
@@ -176,6 +178,16 @@ class RecordReencryptor:
         output = await self._reencryptor.read_plaintext(value) if step.failure != step.result else None
         is_failure = isinstance(output, dict) and output.get("failed_step") == step.id
         return await self._reencryptor.reencrypt_value(value, step.failure if is_failure else step.result)
+
+    async def _encrypt_late_result(self, result: SegmentResult) -> SegmentResult:
+        """Encrypt a late result with every class, because its steps may be those of another version."""
+        encrypt, every = self._reencryptor.reencrypt_value, self._recipe.classes
+        return replace(
+            result,
+            outputs={step: await encrypt(value, every) for step, value in result.outputs.items()},
+            state=result.state and await encrypt(result.state, self._recipe.state),
+            error=self._encrypt_error(result.error),
+        )
 
     async def _encrypt_saga(self, saga: Saga) -> None:
         """Encrypt the errors of handlers, and the values that a completed child retains for its compensations."""

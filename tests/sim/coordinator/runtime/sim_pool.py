@@ -72,10 +72,12 @@ class SimPool:
         key = (execution_id, segment, path, attempt)
         self._stop(key, "cancelled")
 
-    def lose_writes(self, code: LostCode, reason: str) -> int:
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float) -> int:
         count = 0
         for key, run in list(self._runs.items()):
-            if run.frame.effect == "write" and run.stopping is None:
+            if run.frame.grace_s > expired_s:
+                self.give_back([key])
+            elif run.frame.effect == "write" and run.stopping is None:
                 count += 1
                 self._stop(key, AttemptLoss(code, reason, run.started, False))
         return count

@@ -193,7 +193,7 @@ class FakePool:
     ) -> None:
         self.cancelled.append((execution_id, segment, path, attempt))
 
-    def lose_writes(self, code: LostCode, reason: str) -> int:
+    def lose_writes(self, code: LostCode, reason: str, expired_s: float) -> int:
         return 0
 
     def running(self) -> list[TaskKey]:

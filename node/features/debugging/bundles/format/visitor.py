@@ -139,9 +139,10 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "ParentAttempt": {FieldContent.OURS: "id on_cancel"},
     "PauseInfo": {FieldContent.TEXT: "by claimed_by", FieldContent.ERROR: "reason"},
     "TriggerOrigin": {FieldContent.OURS: "table on_full", FieldContent.TEXT: "name key batch by delivery"},
-    "RetryState": {FieldContent.OURS: "in_doubt children lost_loops retained_keys"},
-    "RetainedKey": {FieldContent.OURS: "step key_suffix"},
-    "InDoubtWrite": {FieldContent.OURS: "step key_suffix"},
+    "RetryState": {FieldContent.OURS: "in_doubt children lost_loops retained_keys lost_writes"},
+    "RetainedKey": {FieldContent.OURS: "step key_suffix late"},
+    "InDoubtWrite": {FieldContent.OURS: "step key_suffix lost"},
+    "LostWrite": {FieldContent.OURS: "step plan", FieldContent.TEXT: "node"},
     "ChildLink": {FieldContent.OURS: "step execution_id"},
     "LostLoop": {FieldContent.OURS: "step"},
     "Saga": {

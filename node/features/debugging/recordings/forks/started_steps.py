@@ -87,6 +87,11 @@ def inherited_loops(timeline: Timeline) -> list[SpawnedLoop]:
 def _steps_without_outcome(x: Execution, program: Program) -> Iterator[StepInRound]:
     if x.retry_state is not None:
         yield from [(write.step, write.path) for write in x.retry_state.in_doubt.values()]
+        yield from [
+            (write.step, write.path)
+            for write in x.retry_state.lost_writes.values()
+            if write.result and write.result.outputs
+        ]
         yield from [(link.step, link.path) for link in x.retry_state.children.values()]
     for scope in scopes_of(x):
         active = [segment for segment, attempt in scope.attempts.items() if attempt.stage == Stage.ACTIVE]
