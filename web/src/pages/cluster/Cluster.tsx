@@ -6,6 +6,7 @@ import { count } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { useResubmittedBody } from "../../components/tokenRequests"
 import { Fact, ProblemNote } from "../../components/basics"
+import { useMemberHealth } from "../../components/ClusterStatus"
 import { updateQueryParams, useRoute } from "../../route"
 import { usePermission } from "../../session"
 import type { ClusterSummary } from "../../shell"
@@ -30,6 +31,9 @@ export default function ClusterPage() {
     if (isAddRequested) setAdding(true)
   }, [isAddRequested])
   const members = data?.members ?? []
+  const health = useMemberHealth()
+  const problemsOf = (id: string) =>
+    (Array.isArray(health) && health.find((each) => each.id === id)?.problems) || []
   // Without a leader, a worker cannot list the members but can still list the regions.
   const hasRegions = members.some(({ region }) => region) || membersError?.status === 503
   const regionsQuery = useQuery<Regions>(hasRegions ? "/v1/regions" : null, { gap_ms: 1000 })
@@ -46,6 +50,7 @@ export default function ClusterPage() {
         <MemberCard
           key={member.id}
           member={member}
+          problems={problemsOf(member.id)}
           isSilent={!!silent && member.region === silent.name}
           servesPage={member.id === cluster?.answered_by}
           onDone={onDone}

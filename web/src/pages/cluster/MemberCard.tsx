@@ -1,7 +1,9 @@
 /** A card with one node's status and actions. */
 
 import { apiPath, post, send } from "../../api"
-import { formatEtaRange, count, duration, formatTime, ms } from "../../format"
+import { withConsent, postWithConsent } from "../../consent"
+import type { MemberProblem } from "../../components/ClusterStatus"
+import { formatEtaRange, count, duration, formatTime, ms, sentence } from "../../format"
 import { useNow } from "../../live"
 import { runWithToast, renderInlineCode, Fact, Collapsible, StatusMark } from "../../components/basics"
 import { IfPermitted, usePermission } from "../../session"
@@ -11,18 +13,23 @@ const SOON_MS = 14 * 86400_000
 
 interface CardProps {
   member: Member
+  problems: MemberProblem[]
   servesPage: boolean
   /** Whether a drill has silenced the node's region. The node is not down, and returns automatically. */
   isSilent: boolean
   onDone: () => void
 }
 
-export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) {
+export function MemberCard({ member, problems, servesPage, isSilent, onDone }: CardProps) {
   const status = isSilent ? "silent" : member.status
   const now = useNow(60_000)
   const canOperate = usePermission("cluster:operate")
   const path = apiPath("cluster", "members", member.id)
   const run = (done: string, work: () => Promise<unknown>) => void runWithToast(done, work).then(onDone)
+  const remove = () =>
+    withConsent({}, (consent) =>
+      send("DELETE", "reduce_fault_tolerance" in consent ? `${path}?reduce_fault_tolerance=1` : path),
+    )
   const isGone = status === "down" || member.drained
   const expires = member.certificate_expires_at
   return (
@@ -61,6 +68,12 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           </span>
         ))}
       </p>
+      {!isSilent &&
+        problems.map(({ severity, text, what_to_do }) => (
+          <p key={text} className={severity === "fail" ? "note bad" : "note wait"}>
+            {sentence(text)} {what_to_do}
+          </p>
+        ))}
       {member.detail && !isSilent && <p className="hint">{member.detail}</p>}
       {member.slots > 0 && member.why_no_walls && (
         <p className="hint">Sandbox unavailable: {member.why_no_walls}</p>
@@ -114,7 +127,9 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           ) : (
             <button
               onClick={() =>
-                run("Draining the node. It receives no new tasks.", () => post(`${path}/drain`, { on: true }))
+                run("Draining the node. It receives no new tasks.", () =>
+                  postWithConsent(`${path}/drain`, { on: true }),
+                )
               }
             >
               Drain
@@ -133,7 +148,7 @@ export function MemberCard({ member, servesPage, isSilent, onDone }: CardProps) 
           )}
           {isGone && (
             <IfPermitted may="cluster:admin">
-              <button className="danger" onClick={() => run("Node removed", () => send("DELETE", path))}>
+              <button className="danger" onClick={() => run("Node removed", remove)}>
                 Remove node
               </button>
             </IfPermitted>

@@ -2,7 +2,7 @@
 
 import type { ExecutionSummary } from "../../api"
 import { Fact } from "../../components/basics"
-import { healthOf } from "../../components/ClusterStatus"
+import { healthOf, useMemberHealth } from "../../components/ClusterStatus"
 import { count, pluralize } from "../../format"
 import { useQuery } from "../../live"
 import { href } from "../../route"
@@ -104,7 +104,7 @@ export function DeadLettersCard() {
 
 export function ClusterCard() {
   const { data, error } = useQuery<ClusterSummary>("/v1/cluster", REFRESH)
-  const [status, text] = healthOf(data)
+  const [status, text] = healthOf(data, useMemberHealth())
   return (
     <Card title="Cluster health" link={["View cluster", href(["cluster"])]} error={error}>
       {data && (
