@@ -58,6 +58,10 @@ def test_refusing_the_command_brings_the_cluster_back_with_nothing_else_lost(tmp
             for status, detail in threads.map(lambda node: problem_of(node, "GET", "/v1/kv/before-0"), nodes):
                 assert (status, f"(PutKv) of log entry {entry} " in detail) == (503, True), detail
         assert [node.request("GET", "/healthz")["status"] for node in nodes] == ["healthy"] * 3
+        report = json.loads(run_cli("doctor", "--json", "--node", nodes[0].address).stdout)
+        [services] = [each for each in report["findings"] if each["check"] == "services"]
+        assert (services["verdict"], services["text"].count(f"--entry {entry} ") >= 2) == ("fail", True)
+        assert not any("cluster recover" in each["what_to_do"] for each in report["findings"])
 
         place = ("cluster", "refuse-command", "--entry", entry, "--command", position, "--yes", "--json")
         assert run_cli(*place, "--data-dir", str(nodes[0].data_dir)).returncode == 5  # It is still running.
