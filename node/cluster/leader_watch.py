@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from node.caller import current_caller
 from node.cluster.topology import Topology
 from node.errors import Unavailable
 
@@ -50,6 +51,8 @@ class LeaderWatch:
 
     async def wait(self, timeout_s: float) -> str:
         """Return the leader's id. Raises `Unavailable` if none is known within `timeout_s`."""
+        if self.stopped and self.leader_id is None and current_caller() is not None:
+            raise Unavailable(self.stopped)  # A client need not wait for the explanation.
         return await self.wait_after(0, timeout_s)
 
     async def wait_after(self, term: int, timeout_s: float) -> str:

@@ -430,6 +430,8 @@ class ClusterEngine:
         self, requests: Sequence[StartRequest], *, wait_s: float = 0.0
     ) -> builtins.list[ExecutionView | ThaiyyalError]:
         """See Engine."""
+        if self.watch.stopped:  # A batch of starts has no current caller.
+            return [Unavailable(self.watch.stopped) for _ in requests]
         if self.arrivals is not None:
             self.arrivals.count_local(len(requests))
         self._check_capacity()

@@ -19,6 +19,11 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
             "REPORTS_S": "Timeout for delivering the last task reports at shutdown",
             "GOSSIP_LEAVE_S": "Timeout for announcing a shutdown over gossip",
         },
+        "node.supervisor": {
+            "RESTART_S": "First delay before a failed service or partition is restarted; it then doubles",
+            "RESTART_S_MAX": "Longest delay before such a restart",
+            "STABLE_S": "Time without an error after which a service no longer counts as failing",
+        },
         "node.identity.join_client": {"ADVICE_S": "Time after which a node that is not ready explains why"},
         "node.clocks": {
             "RECHECK_S": "Longest delay in noticing an expired deadline after the machine wakes from sleep"
