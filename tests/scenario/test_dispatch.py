@@ -152,6 +152,7 @@ async def test_a_connection_breaks_with_one_task_in_flight_and_another_running(t
 @virtual
 async def test_a_worker_is_cut_off_for_long_and_comes_back(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1", "w2"), behave=stay_running) as cluster:
+        await cluster.coordinator.cluster.raise_level()
         await dispatch_only_to(cluster, "w1")
         transcript = Transcript(cluster, "w1")
         await cluster.start("write")
@@ -170,11 +171,10 @@ async def test_a_worker_is_cut_off_for_long_and_comes_back(tmp_path):
             -- cut off
             -- back
             v1 > w1: Lead term 1
-            w1 > v1: Report runs [2#1] owes [1#1]
-            w1 > v1: Outcomes 1#1 no_leader
+            w1 > v1: Report runs [1#1 2#1] owes []
+            v1 > w1: GiveBack
             v1 > w1: Cancel 2#1
             v1 > w1: Welcome
             w1 > v1: Outcomes 2#1
-            v1 > w1: OutcomesTaken
             v1 > w1: OutcomesTaken
         """)

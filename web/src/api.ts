@@ -84,6 +84,8 @@ export interface Step {
   child?: string
   usage?: Usage | null
   heartbeat?: Heartbeat
+  /** The outcome of a write that arrived after its worker was declared lost. */
+  late_result?: { at: string; result: Json; error: string | null }
 }
 
 /** A write that is in doubt, or that a retry or redrive would send. It may belong to a child execution. */

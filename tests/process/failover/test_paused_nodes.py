@@ -1,7 +1,7 @@
 """Tests nodes that are paused with SIGSTOP and resume with stale state.
 
 A paused leader is replaced, and after it resumes, it neither commits nor serves stale data. A paused worker gets no new
-tasks. Its attempts are resolved without it, and its late results are dropped.
+tasks. Its attempts are resolved without it, and a late result ends the doubt about its write.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 PAUSE_S = 10.0 if SOAK else 5.0
 WORK_S = 6.0  # The write finishes in its runner while the node is paused.
 OPTIONS = ("--slots", "1", "--allow-http", "--allow-localhost", "--load", "tests.process.cluster_steps")
+OPTIONS += ("--limit", "write_grace_s=4")
 pytestmark = pytest.mark.timeout(300)
 
 
@@ -158,7 +159,7 @@ def ran_on(cluster: Cluster, name: str, execution: Execution) -> bool:
     return bool(execution.final_output == cluster.nodes[name].pid)
 
 
-def test_a_paused_worker_gets_no_work_and_its_late_results_are_dropped(
+def test_a_paused_worker_gets_no_work_and_its_late_results_end_the_doubt(
     cluster: Cluster, sink: Ledger
 ) -> None:
     worker = cluster.nodes["w0"]
@@ -220,10 +221,16 @@ def test_a_paused_worker_gets_no_work_and_its_late_results_are_dropped(
         for id in singles:
             view = client.get(id, steps=True)
             assert view.status == "failed", "terminal is terminal"
+            step = eventually(
+                lambda id=id: (found := client.get(id, steps=True).steps[0]).late_result and found
+            )
+            assert (step.in_doubt, step.late_result.error) == (False, None)
             failed = [
                 event for event in client.history(id) if event.type in ("attempt_failed", "step_failed")
             ]
             assert [(event.type, event.attempt) for event in failed] == [("step_failed", 1)]
+            client.retry(id)
+            assert client.wait(id, timeout_s=20).final_output == step.late_result.result
     sink.check_attempts("worker-once", attempts_max=1)
     assert sink.effects("worker-twice") == dict.fromkeys(range(40), 1)
     assert max(len(rows) for rows in sink.by_key("worker-twice").values()) <= 2

@@ -262,6 +262,8 @@ def step_views(
             state.late_result = LateResultView(
                 lost.arrived_at, value, None if error is None else error.message
             )
+            if state.status == "outcome_unknown" and not state.in_doubt:
+                state.status = "failed"
     order = sorted(found)
     if x.calls is not None and plan.code_step is not None:
         found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.

@@ -14,7 +14,12 @@ from msgspec.structs import replace
 from node.api.shared.writes.report import report_writes, with_writes
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.leader_extensions import WaitExplainer, format_span, format_utc
-from node.coordinator.interface.rules import CANNOT_CONTINUE, trigger_rows_of, why_writes_would_repeat
+from node.coordinator.interface.rules import (
+    CANNOT_CONTINUE,
+    format_place,
+    trigger_rows_of,
+    why_writes_would_repeat,
+)
 from node.coordinator.interface.state import (
     PHASE_MASK,
     Execution,
@@ -80,6 +85,12 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
     if report.resent and why.to_change == f"thaiyyal-node executions retry {x.id}":
         advice = f"check the service; if no in-doubt write took effect: {why.to_change} --resend-unknown"
         why = replace(why, to_change=advice)
+    retained = x.retry_state.retained_keys.values() if x.retry_state is not None else ()
+    if x.status == "failed" and (
+        late := [format_place(each.step, each.path) for each in retained if each.late]
+    ):
+        text = f"The write {late[0]} has since reported that it succeeded, so a retry does not send it again."
+        why = replace(why, text=f"{why.text.rstrip('.')}. {text}")
     return with_writes(why, report)
 
 

@@ -9,6 +9,7 @@ import os
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.leader.workers.takeover import TakeOver
@@ -26,7 +27,7 @@ from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, st
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, make_plan, retrying, waits
 
 READ = make_plan([Seg(effect="read")], name="read")
-WRITE = make_plan([Seg(effect="write")], name="write")
+WRITE = replace(make_plan([Seg(effect="write")], name="write"), step_types=("http",))  # It needs no slot.
 TWICE = make_plan([Seg(effect="write", policy=retrying(2, initial_interval_s=0.1, jitter=0.0))], name="twice")
 SEEDS = int(os.environ.get("TAKEOVER_SEEDS", "2"))
 FIRST = int(os.environ.get("TAKEOVER_FROM", "1"))

@@ -13,9 +13,9 @@ from node.sites import Site
 from node.worker.task_protocol import HeartbeatTakenFar
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
-from tests.unit.coordinator.plans import Seg, make_plan
+from tests.unit.coordinator.plans import Seg, make_plan, retrying
 
-PLANS = {"write": make_plan([Seg(effect="write")], name="write")}
+PLANS = {"write": make_plan([Seg(effect="write", policy=retrying(2))], name="write")}
 
 
 @contextlib.asynccontextmanager
@@ -76,7 +76,7 @@ async def test_a_write_is_given_up_only_after_its_worker_has_stopped_it(tmp_path
             await cluster.coordinator.cluster.remove_member("w1")
         if how.startswith("new leader"):
             cluster.elect("v2")
-        await cluster.ended(execution, within_s=5)
+        await cluster.until(lambda: cluster.coordinator.state.executions[execution].attempts[0].failures, 5)
         assert cluster.workers["w2"].agent.writes_stopped_total == 1
 
 

@@ -17,6 +17,7 @@ import { CallValues } from "./calls/CallValues"
 import type { FunctionCall } from "./calls/useCalls"
 import { ContinueButton, describeBreakpoint } from "./ContinueButton"
 import { heartbeatsOf } from "./heartbeats"
+import { LateResults } from "./LateResults"
 import { StepProgress } from "./StepProgress"
 import { StepLogs } from "./Logs"
 import { IterationPicker } from "./time-travel/IterationPicker"
@@ -177,6 +178,7 @@ export function StepPanel(props: StepPanelProps) {
       )}
       <AccessDenials refusals={refusals} />
       {isNow && <StepProgress heartbeats={heartbeatsOf(execution.steps, step, path)} />}
+      {isNow && <LateResults steps={execution.steps} step={step} path={path} />}
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
       {call ? (
         <CallValues execution={execution.id} call={call} isOpen={!!main && isOpen(main.status)} />

@@ -1,0 +1,44 @@
+"""Long pauses of workers and late results never repeat a write or exceed a concurrency limit (stall_world.py).
+
+`python -m tests.sim.coordinator --stalls --seeds 10000` runs many more seeds.
+"""
+
+from collections import Counter
+
+import pytest
+
+from node.coordinator.leader.scheduling import dispatcher
+from node.coordinator.leader.workers.sessions import SessionTable
+from tests.sim.coordinator import payment_world
+from tests.sim.coordinator.saga_world import SagaWorld
+from tests.sim.coordinator.stall_world import simulate
+
+SEEDS_PER_TEST = 20
+MUTANTS = {
+    "exceeds the concurrency limit": (dispatcher, "may_outlast_grace", lambda *_: True),
+    "took effect twice": (dispatcher, "late_success", lambda *_: None),
+    "was in doubt": (SessionTable, "waits_for_writes", lambda *_: False),
+}
+
+
+@pytest.mark.parametrize("block", range(5))
+def test_every_guarantee_holds_through_stalls(block):
+    totals = Counter()
+    for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
+        print(f"seed {seed}")
+        totals += simulate(seed).totals()
+    assert totals["late_results"]
+
+
+@pytest.mark.parametrize("kind", [payment_world.PaymentWorld, SagaWorld])
+def test_late_results_repeat_and_forget_no_write_in_loops_children_and_sagas(kind):
+    for seed in range(60):
+        print(f"seed {seed}")
+        payment_world.simulate(seed, checks_recordings=seed % 2 == 0, kind=kind, has_late_results=True)
+
+
+@pytest.mark.parametrize("verdict", MUTANTS)
+def test_the_simulation_finds_a_missing_rule(monkeypatch, verdict):
+    monkeypatch.setattr(*MUTANTS[verdict])
+    with pytest.raises(AssertionError, match=verdict):
+        list(map(simulate, range(500)))
