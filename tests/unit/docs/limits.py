@@ -116,10 +116,12 @@ KNOBS: Final[Mapping[str, str]] = {
     "state.dead_letters.count_max": "--limit",
     "state.payloads.bytes_max": "--limit",
     "state.payloads.count_max": "--limit",
+    "state.worker_lease_s": "--limit",
+    "state.write_grace_s": "--limit",
     **{
         f"coordinator.{name}": "--limit"
         for name in FLOW_LIMITS
-        if not name.startswith(("dead_letters_", "payloads_"))
+        if not name.startswith(("dead_letters_", "payloads_", "worker_lease_", "write_grace_"))
     },
 }
 """Maps `table.setting` to the option of `start` that sets it. Other settings have no option."""
