@@ -71,12 +71,12 @@ from node.worker.messages import (
 )
 from node.worker.pool_stats import PoolStats
 from node.worker.resource_limits.limiter import ResourceLimiter
-from node.worker.resource_limits.machine import free_memory_share
 from node.worker.resource_limits.runners import LimitedRunners
 from node.worker.sandbox.runners import SandboxPool
 from node.worker.scheduling.assignment import SignalLinkProvider, TaskAssigner, TaskKeySource, release
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.dispatch import Dispatch
+from node.worker.scheduling.group_sizer import GroupSizer
 from node.worker.scheduling.handover import NODE_LEAVING_REASON, TaskHandover
 from node.worker.scheduling.occupancy import occupancy_of
 from node.worker.scheduling.output_buffer import OnResults, PoolOutputBuffer
@@ -101,8 +101,6 @@ attributes of its HTTP requests by step.
 """
 
 _CLOSED: Final[tuple[LostCode, str]] = "pool_closed", "the worker was shut down"
-_MAINTENANCE_S: Final = 0.25
-_FREE_MEMORY_MIN: Final = 0.1  # With a smaller share, runners are not added for waiting tasks.
 
 _check_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 
@@ -148,8 +146,6 @@ class WorkerPool:
         self._default = RunnerGroup(settings, self)
         self._supervisor = self._default.supervisor
         self._runners = self._default.runners
-        self._maintenance: asyncio.TimerHandle | None = None
-        self._is_memory_low = False
         describe_package = None if hosts is None else lambda pin: hosts.packages.described(pin)
         self._plans = PoolPlanCache(
             settings, self._runners, fetch_plan, self._plan_is_unavailable, describe_package, self._needs_plan
@@ -199,6 +195,7 @@ class WorkerPool:
             hosts.get_sandbox = self.sandboxes.builder
             hosts.on_forgotten = self._forget_package
             self.packages = PackageGroups(settings, hosts, self, again=self._requeue, finish=self._finish)
+        self._sizer = GroupSizer(settings, self._default, self.packages, self._groups, lambda: self.slots)
         self._output = PoolOutputBuffer(on_results, on_heartbeats, on_logs or log_to_logger)
         self._is_empty = asyncio.Event()
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
@@ -244,8 +241,7 @@ class WorkerPool:
         await self.sandboxes.close()
         if self._hosts is not None:
             await self._hosts.close()
-        if self._maintenance is not None:
-            self._maintenance.cancel()
+        self._sizer.close()
         self._stopper.close()
         for dispatch in list(self._tasks.values()):
             self._finish(dispatch, dispatch.lost(*_CLOSED, started=False))
@@ -296,34 +292,9 @@ class WorkerPool:
 
     def on_checked(self) -> None:
         """Add runners for the tasks that wait."""
-        groups = self._groups()
-        headroom = self._settings.step_processes_max - sum(
-            sum(each.supervisor.counts.values()) for each in groups
-        )
-        for group in groups:  # One group's waiting steps must not keep another from having its slots.
-            least = self._default.least + 1 - sum(group.supervisor.counts.values())
-            headroom -= group.grow(self._default.least, max(least, 0 if self._is_memory_low else headroom))
-            if group.has_extra_runners:
-                self._schedule_maintenance()
+        self._sizer.grow()
         self.sandboxes.grow()
         self._assign_backlogs()
-
-    def _schedule_maintenance(self) -> None:
-        if self._maintenance is None and not self._supervisor.is_closing:
-            self._maintenance = asyncio.get_running_loop().call_later(_MAINTENANCE_S, self._maintain)
-
-    def _maintain(self) -> None:
-        """Stop the runners that are no longer needed. Repeats while there are any that may be stopped."""
-        self._maintenance, now, packages = None, clocks.awake(), self.packages
-        extra = [group for group in self._groups() if group.has_extra_runners]
-        is_large = any(count > self.slots for group in extra for count in group.supervisor.counts.values())
-        self._is_memory_low = is_large and free_memory_share() < _FREE_MEMORY_MIN
-        for group in extra:
-            group.shrink(now, is_urgent=self._is_memory_low)
-        if packages is not None:
-            packages.maintain(now)
-        if extra or (packages is not None and (packages.serving or packages.leaving or packages.unplaced)):
-            self._schedule_maintenance()
 
     def _forget_package(self, pin: str) -> None:
         assert self.packages is not None
@@ -539,8 +510,8 @@ class WorkerPool:
     def _backlog_for(self, dispatch: Dispatch) -> TaskBacklog:
         if dispatch.package is None or self.packages is None:
             return self._default.backlog
-        if self._maintenance is None:
-            self._schedule_maintenance()
+        if self._sizer.timer is None:
+            self._sizer.watch()
         return self.packages.backlog_for(dispatch.package, dispatch.frame.tenant)
 
     def _requeue(self, dispatches: list[Dispatch]) -> None:
