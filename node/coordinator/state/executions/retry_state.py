@@ -86,9 +86,8 @@ class RetryState(Struct, array_like=True):
     @property
     def size(self) -> int:
         """The number of entries."""
-        return sum(
-            map(len, (self.in_doubt, self.children, self.lost_loops, self.retained_keys, self.lost_writes))
-        )
+        writes = len(self.in_doubt) + len(self.retained_keys) + len(self.lost_writes)
+        return writes + len(self.children) + len(self.lost_loops)
 
 
 def place_key(step: str, path: tuple[int, ...]) -> str:
