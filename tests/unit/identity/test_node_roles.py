@@ -56,6 +56,7 @@ VOTERS_ONLY = {
     "call.packages.machines",
     "call.connections.test_here",
     "call.node.facts",
+    "call.node.health",
     "call.vault.has_masters",
     "call.node.distances",
     "call.triggers.hold",
