@@ -84,7 +84,7 @@ class RemoteWorkers:
         """Register with the task port and the leader.
 
         - `term` returns the term in which this node leads.
-        - `confirm` returns once a majority has confirmed the leadership after the call (Raft's read barrier), or
+        - `confirm` returns once a majority has confirmed the leadership after the call (`Raft.confirm_leadership`), or
           raises.
         - `gather` calls back soon, when a confirmation is cheapest, so that one confirmation covers many heartbeats.
         - `rests` returns whether the log is idle, in which case workers may idle too.
