@@ -13,7 +13,7 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.common.time_options import period_option, to_unix_time
 from cli.ui.output import age_text, note, one_line, print_json, print_table
-from node.request_times import duration_s
+from node.language.request_times import duration_s
 from thaiyyal.client import ApiError, Client
 
 

@@ -23,7 +23,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.options import json_option, node_option
 from cli.ui.output import age_text, count_text, note, one_line, print_json, report_result
 from node.language.durations import DurationInvalid, parse_duration_or_days
-from node.request_times import duration_s
+from node.language.request_times import duration_s
 from thaiyyal.api.analytics.queries import JsonObject
 
 _DAY_S: Final = 86400

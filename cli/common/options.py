@@ -17,7 +17,7 @@ from cli.common.files import file_value, parse_argument, read_object
 from cli.project.layout import find_project
 from cli.ui.hints import NODE_OPTION_KEY
 from node.language.loading.identifiers import is_identifier
-from node.request_times import duration_s
+from node.language.request_times import duration_s
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
 from thaiyyal.api.workflows.names import VersionPin, split_name
 from thaiyyal.errors import ApiError

@@ -14,7 +14,7 @@ from typing import Any, Final
 import click
 
 from cli.aliases import OldValue
-from node.request_times import duration_s, parse_absolute_time, parse_time
+from node.language.request_times import duration_s, parse_absolute_time, parse_time
 
 SINCE_HELP: Final = "Start of the period: a date (2027-01-04), a time, or a duration ago (2h)."
 BEFORE_HELP: Final = "End of the period, which is not included."

@@ -18,7 +18,7 @@ import click
 from cli.common import exits
 from cli.common.options import option_group
 from node.addresses import format_address, is_loopback, is_wildcard, loopback_towards, parse_address
-from node.request_times import duration_s
+from node.language.request_times import duration_s
 from node.sites import Site, site_of
 
 CLUSTER_PORT: Final = 7411

@@ -23,7 +23,7 @@ from cli.server.settings import ConfiguredCommand, config_option, precedence
 from cli.ui.hints import program_name
 from node.addresses import parse_address
 from node.interpreter import single_file
-from node.request_times import duration_s
+from node.language.request_times import duration_s
 
 if TYPE_CHECKING:
     from node.process.settings import NodeSettings

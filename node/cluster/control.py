@@ -762,7 +762,7 @@ class ClusterControl:
                 await self._workers.expel(node_id)
         except TimeoutError:
             raise Unavailable(
-                f"{node_id} was not removed: recording its tasks as lost timed out; try again"
+                f"{node_id} was not removed: its writes may still be running; try again in a few seconds"
             ) from None
 
     def _cost_of_removal(self, node_id: str) -> str:

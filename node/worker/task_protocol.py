@@ -175,6 +175,7 @@ class Occupancy(Struct, frozen=True, array_like=True):
     )
     queued: list[TaskKey] = []  # tasks that wait for a slot, and that another worker may take
     preparing: list[TaskKey] = []  # other unstarted tasks, such as those whose code is being loaded
+    extra_sync: int = 0  # the part of `extra` that is due to synchronous steps
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=22):

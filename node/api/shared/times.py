@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from node.api.responses.problems import invalid_query
-from node.request_times import parse_time
+from node.language.request_times import parse_time
 
 
 def parse_time_parameter(name: str, text: str) -> float:

@@ -62,9 +62,15 @@ class FinishedExecution(Struct, frozen=True, gc=False):
 
     execution: Execution
     definition: StoredDefinition
-    # Set if this replaces an earlier record (node/coordinator/state/store/rewritten.py).
+    # One of the two times is set if this replaces an earlier record (node/coordinator/state/store/rewritten.py).
     rewritten_at: float = 0.0
     unrecorded: int = 0  # the earlier record's recording, to be deleted
+    amended_at: float = 0.0
+
+    @property
+    def replaced_at(self) -> float:
+        """When this replaced an earlier record, or 0."""
+        return self.rewritten_at or self.amended_at
 
 
 class FeatureRecord(Struct, frozen=True, array_like=True, gc=False):

@@ -308,7 +308,7 @@ class IngestionManager:
 
         Every execution that ended by `applied_until` has been applied on this node.
         """
-        first = next((each for each in self._stores.all_ended_in_memory() if not each.rewritten_at), None)
+        first = next((each for each in self._stores.all_ended_in_memory() if not each.replaced_at), None)
         unwritten = math.inf if first is None else first.execution.finished_at
         waiting = min(unwritten, self._stores.analytics_backlog.since)
         return min(applied_until, waiting - 0.001)

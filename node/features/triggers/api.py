@@ -93,9 +93,9 @@ from node.features.triggers.webhooks.api import resend_delivery as resend_delive
 from node.features.triggers.webhooks.settings import with_default_secret
 from node.json_fields import Doc, Envelope, JsonName, Schema
 from node.language import codec
+from node.language.request_times import parse_absolute_time
 from node.language.v2.expressions.time_zones import zone_of
 from node.pages import Page
-from node.request_times import parse_absolute_time
 
 TAG: Final = "schedules"
 TAG_ABOUT: Final = "Manage schedules and other triggers, and read the outcome of each scheduled time."

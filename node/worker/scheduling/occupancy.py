@@ -24,18 +24,17 @@ def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: 
         if not group.is_growing
         for queue in (group.backlog.cpu, group.backlog.io)
     }
-    idle, queued, preparing = 0.0, list[TaskKey](), list[TaskKey]()
+    awaiting, blocked, queued, preparing = 0, 0.0, list[TaskKey](), list[TaskKey]()
     for dispatch in tasks:
         if now - dispatch.accepted_at < WAITING_S:
             break  # The rest are newer.
         if dispatch.runner is None:
             (queued if id(dispatch.queue) in full else preparing).append(dispatch.key)
         elif dispatch.profile is not None and dispatch.frame.size is None:
-            idle += (
-                bool(dispatch.package or dispatch.profile.kind.python_steps)
-                if dispatch.is_io
-                else 1 - dispatch.profile.busy_share
-            )
-    count = math.ceil(idle)
-    extra = count if queued or preparing else count + min(count, _GROWTH_MAX)
-    return Occupancy(extra, queued, preparing) if count or queued or preparing else None
+            if dispatch.is_io:
+                awaiting += bool(dispatch.package or dispatch.profile.kind.python_steps)
+            else:
+                blocked += 1 - dispatch.profile.busy_share
+    growth = 0 if queued or preparing else _GROWTH_MAX
+    extra, sync = (each + min(each, growth) for each in map(math.ceil, (awaiting + blocked, blocked)))
+    return Occupancy(extra, queued, preparing, sync) if extra or queued or preparing else None

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -14,10 +15,11 @@ from node.coordinator.leader.operations.handler import OperationHandler
 from node.coordinator.leader.proposer import Proposer
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
 from node.coordinator.run import commands as c
-from node.coordinator.run.retries.lost_writes import awaited_write
+from node.coordinator.run.retries.lost_writes import awaited_write, is_latest_in_doubt
 from node.coordinator.state.executions.execution import AttemptKey, encode_execution
-from node.coordinator.state.executions.retry_state import LostWrite, lost_key, place_key
-from node.errors import NotFound, ThaiyyalError
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import LostWrite, lost_key
+from node.errors import Conflict, NotFound, Overloaded, ThaiyyalError, Unavailable
 from node.language.messages import SegmentResult, StepError
 from node.worker.agent import key_of_outcome
 from node.worker.messages import TaskOutcome
@@ -27,7 +29,6 @@ log = logging.getLogger(__name__)
 
 _POLL_S: Final = 0.05
 _RETRY_S: Final = 0.5
-_TRIES_MAX: Final = 120
 _NOT_SENT: Final = "the write was never sent, because its worker lost contact with the leader"
 
 
@@ -45,6 +46,8 @@ class LateResults:
         self._commands = commands
         self._executions = executions
         self._operations = operations
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        """By execution. Each result replaces the whole record of an ended one."""
 
     async def may_continue(self, keys: Sequence[AttemptKey]) -> set[AttemptKey]:
         """See `LateOutcomes`."""
@@ -52,14 +55,16 @@ class LateResults:
         found = set()
         for key in keys:
             try:
-                x, _ = await self._executions.live_or_ended(key[0])
+                x, plan = await self._executions.live_or_ended(key[0])
             except ThaiyyalError:
                 continue
-            write = awaited_write(x, lost_key(*key[1:]))
-            if write is not None and write.may_continue and x.retry_state is not None:
-                doubt = x.retry_state.in_doubt.get(place_key(write.step, write.path))
-                if doubt is not None and doubt.lost == lost_key(*key[1:]):
-                    found.add(key)
+            write = awaited_write(x, lost := lost_key(*key[1:]))
+            if (
+                write is not None
+                and write.may_continue
+                and is_latest_in_doubt(x, Program(plan), key[1], lost)
+            ):
+                found.add(key)
         return found
 
     async def deliver(self, worker_id: str, outcomes: Sequence[TaskOutcome]) -> None:
@@ -73,17 +78,21 @@ class LateResults:
             await asyncio.sleep(_POLL_S)
 
     async def _deliver(self, worker_id: str, outcome: TaskOutcome) -> None:
-        for tries in range(_TRIES_MAX):
-            await asyncio.sleep(_RETRY_S if tries else 0)
+        lock = self._locks.setdefault(outcome.execution_id, asyncio.Lock())
+        while True:  # This task is cancelled if the node stops leading.
             try:
-                return await self._propose(worker_id, outcome)
+                async with lock:
+                    return await self._propose(worker_id, outcome)
             except NotFound:
                 return None
+            except Conflict, Overloaded, Unavailable:
+                await asyncio.sleep(_RETRY_S)
             except ThaiyyalError as error:
-                reason = error.message
-        details = {"event": "coordinator.late_result_dropped", "execution_id": outcome.execution_id}
-        log.error("the late result of a write could not be stored", extra=details | {"error": reason})
-        return None
+                details = {"event": "coordinator.late_result_dropped", "execution_id": outcome.execution_id}
+                log.error(
+                    "the late result of a write could not be stored", extra=details | {"error": error.message}
+                )
+                return None
 
     async def _propose(self, worker_id: str, outcome: TaskOutcome) -> None:
         key = key_of_outcome(outcome)

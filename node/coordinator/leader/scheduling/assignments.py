@@ -70,6 +70,8 @@ class Assignments:
         self._quotas.claim(key, ready)
         if (size := size_of(ready.program, ready.attempt)) is not None:
             worker.holding[key] = size, worker.since
+        elif not ready.program.awaits[key[1]]:
+            worker.in_slots[key] = None
         return worker
 
     def release(self, worker_id: str, key: AttemptKey) -> ReadyAttempt | None:
@@ -90,7 +92,8 @@ class Assignments:
             handed = worker.dispatched.pop(key, None)
             if handed is not None:
                 worker.work_s = worker.work_s - handed[1] if worker.dispatched else 0.0
-                worker.slots_taken -= handed[1] > 0
+            if key in worker.in_slots:
+                del worker.in_slots[key]
             if worker.stopping:
                 worker.stopping.pop(key, None)
             if worker.finishing:

@@ -460,7 +460,8 @@ class Scheduler:
         worker.running[key] = ready
         worker.dispatched[key] = at, work_s
         worker.work_s += work_s
-        worker.slots_taken += work_s > 0
+        if work_s:
+            worker.in_slots[key] = None
         self.assignments.assigned[key] = worker
         self.dispatched_total += 1
         queue.dispatched_total += 1

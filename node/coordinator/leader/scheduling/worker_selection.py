@@ -88,6 +88,7 @@ class Worker:
         "finishing",
         "holding",
         "id",
+        "in_slots",
         "is_drained",
         "is_local",
         "labels",
@@ -102,7 +103,6 @@ class Worker:
         "since",
         "sink",
         "slots",
-        "slots_taken",
         "stopping",
         "votes",
         "waiting",
@@ -145,7 +145,7 @@ class Worker:
         self.dispatched: dict[AttemptKey, tuple[float, float]] = {}
         """The dispatch time and the estimated work of each attempt that `assign` has given to this worker."""
         self.work_s = 0.0  # The sum of that estimated work.
-        self.slots_taken = 0  # The number of those attempts that are not known to be async.
+        self.in_slots: dict[AttemptKey, None] = {}  # The unsized attempts that are not known to be async.
         self.waiting: dict[AttemptKey, tuple[str, float]] = {}
         """The store that each blocked attempt waits for, and when that was reported. These do not count as
         prefetched.
@@ -182,10 +182,9 @@ class Worker:
         adopted = tasks - len(self.dispatched)
         if not adopted and self.work_s + granted * cost_s <= self.slots * (WRITE_WAIT_S + self.way_s):
             return True
-        return (
-            min(self.slots_taken + adopted, tasks - len(self.holding) - self.occupancy.extra) + granted
-            < self.slots
-        )
+        # Both are upper bounds: the leader knows some tasks to be async, and the worker others.
+        by_plan = len(self.in_slots) - self.occupancy.extra_sync
+        return min(by_plan, tasks - len(self.holding) - self.occupancy.extra) + granted < self.slots
 
     @property
     def reserved_resources(self) -> ResourceSize:

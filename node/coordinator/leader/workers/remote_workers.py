@@ -330,11 +330,16 @@ class RemoteWorkers:
         self._stop(remote, hedged, gently=True)
 
     async def _stop_outdated(self, remote: WorkerSession, keys: list[AttemptKey]) -> None:
-        """Stop the attempts that the state does not wait for, except for writes whose results are still of use."""
-        late = self._leader.late_outcomes
-        spared = set() if late is None else await late.may_continue(keys)
+        """Stop the attempts that the state does not wait for. A write continues while its result is of use."""
+        late, epoch = self._leader.late_outcomes, remote.epoch
         is_running = self._leader.scheduler.assignments.has
-        self._stop(remote, [key for key in keys if key not in spared and not is_running(remote.peer, key)])
+        while keys and self._sessions.get(remote.peer) is remote and remote.epoch == epoch:
+            spared = set() if late is None else await late.may_continue(keys)
+            self._stop(
+                remote, [key for key in keys if key not in spared and not is_running(remote.peer, key)]
+            )
+            keys = [key for key in keys if key in spared]
+            await asyncio.sleep(self._settings.tick_s)
 
     def _stop(self, remote: WorkerSession, keys: list[AttemptKey], *, gently: bool = False) -> None:
         if keys and self._departures.left_s(remote) is not None:  # It may have missed their handover.
@@ -367,7 +372,8 @@ class RemoteWorkers:
         peer = remote.peer
         while peer in self._members.losing:
             await self._members.losing[peer].wait()
-        if not report.accepted:
+        members = self._leader.membership.members
+        if not report.accepted and (peer not in members or members[peer].up):
             await self._decided.wait()  # Attempts of its earlier sessions must be decided first.
         while self._is_current(remote, report):
             member = self._leader.membership.members.get(peer)
@@ -570,8 +576,12 @@ class RemoteWorkers:
             self._departures.deadlines.forget(peer)
             self._leader.roster.detach(peer, reason, remote.losses)
         remote.losses.settle()
-        work = self._members.after_losses(peer, event, remote.losses_committed, reason if is_down else "")
-        self._spawn(work, f"lose {peer}")
+        self._spawn(self._record_loss(remote, event, reason if is_down else ""), f"lose {peer}")
+
+    async def _record_loss(self, remote: WorkerSession, recorded: asyncio.Event, reason: str) -> None:
+        if reason and not remote.is_attached:
+            await self._decided.wait()  # It has restarted, so an undecided attempt may have been its own.
+        await self._members.after_losses(remote.peer, recorded, remote.losses_committed, reason)
 
     async def expel(self, node_id: str) -> None:
         """Prepare a member's removal by committing its attempts as lost and the member as down. Only a leader can.
@@ -579,16 +589,23 @@ class RemoteWorkers:
         A silent member's extended lease is waited out first, because gossip declares a node dead before that lease
         ends. So is the grace period of its writes.
         """
-        while (remote := self._sessions.get(node_id)) is not None and remote.is_suspended:  # noqa: ASYNC110
+        while self._has_writes_in_grace(node_id):  # noqa: ASYNC110 - leases are polled
             await asyncio.sleep(self._settings.tick_s)
         if self._table.longer_lease_s and self.status_of(node_id) not in ("up", "joining"):
             while self._table.term and self._table.may_write(node_id):  # noqa: ASYNC110 - leases are polled
                 await asyncio.sleep(self._settings.tick_s)
         remote = self._sessions.get(node_id)
         if remote is not None:
+            if remote.is_attached:
+                self._stop(remote, list(self._leader.scheduler.workers[node_id].running))
             self._lose(remote, "the node is being removed from the cluster")
         while node_id in self._members.losing:
             await self._members.losing[node_id].wait()
+
+    def _has_writes_in_grace(self, node_id: str) -> bool:
+        remote = self._sessions.get(node_id)
+        is_silent = self.status_of(node_id) not in ("up", "joining")
+        return remote is not None and is_silent and self._waits_for_writes(remote)
 
     # ---- Statistics ----------------------------------------------------------------------------------------
 

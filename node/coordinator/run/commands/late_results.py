@@ -51,6 +51,5 @@ class LateResult(InternalCommand, frozen=True, tag=720):
                 x.payloads = (x.payloads or {}) | added
                 for rule in state.extensions[RetentionRule]:
                     rule.payloads_released(state, x, t.now)
-            # A rewrite time would mean that the record was re-encrypted, which discards its logs and its recording.
-            t.fx.rewritten += (FinishedExecution(x, definition),)
+            t.fx.rewritten += (FinishedExecution(x, definition, amended_at=t.now),)
         return None

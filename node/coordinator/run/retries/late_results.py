@@ -12,11 +12,12 @@ from msgspec.structs import replace
 from node.coordinator.run.encoded_values import truncate_error
 from node.coordinator.run.lifecycle.results import result_problem
 from node.coordinator.run.retries.dead_letters import redrive_dead_letter
-from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.coordinator.run.retries.lost_writes import is_latest_in_doubt
+from node.coordinator.run.retries.write_errors import is_undeclared_failure, may_have_taken_effect
 from node.coordinator.run.sagas.cleanup import resolve_write
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
-from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import LostWrite, RetainedKey, place_key
@@ -38,12 +39,10 @@ def accept_late_result(
             t.retain_payloads(x, value)
         about = {"step": write.step, "code": error and error.code}
         x.journal.append(operation_entry(t.now, "late_result", path=write.path, **about))
-    if x.plan != write.plan or (doubt := state.in_doubt.get(place)) is None or doubt.lost != key:
+    if not is_latest_in_doubt(x, program, segment, key):
         return
-    scope = scope_at(x, program, segment, write.path)
+    doubt, scope = state.in_doubt[place], scope_at(x, program, segment, write.path)
     attempt = scope.attempts.get(segment) if scope is not None else None
-    if attempt is not None and attempt.stage != Stage.DEAD:
-        return
     if error is not None and (write.is_resent or may_have_taken_effect(error, write.step)):
         return
     output = None if error is not None else write.result.outputs.get(write.output)
@@ -53,7 +52,11 @@ def accept_late_result(
         x.saga.size -= unused.size
         x.held -= unused.size
     state.in_doubt.pop(place, None)
-    state.retained_keys[place] = RetainedKey(write.step, write.path, doubt.key_suffix, "" if error else key)
+    if error is None or is_undeclared_failure(error, write.step):
+        late = "" if error else key
+        state.retained_keys[place] = RetainedKey(write.step, write.path, doubt.key_suffix, late)
+    elif place not in state.retained_keys and scope is not None and scope.doubts:
+        scope.doubts.pop(segment, None)
     if scope is not None and attempt is not None:
         _settle_dead_letter(t, x, program, scope, attempt, error)
     if not x.status:
@@ -71,7 +74,9 @@ def _stored_result(
         elif x.plan == write.plan:
             problem = result_problem(program, Attempt(segment), result, t.state) or ""
         problem = problem or t.state.payloads.reference_problem(x.tenant, *result.outputs.values())
-    if result.marked is not None and not problem:
+    if write.is_unencrypted:
+        error, problem = None, "the execution was encrypted before this result arrived"
+    elif result.marked is not None and not problem:
         if x.status and not x.key_rows:
             problem = "the execution ended before it had a key for classified values"
         else:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.retries.retry_tracking import retry_state_of
-from node.coordinator.state.executions.execution import Attempt, Execution, Scope
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import LostWrite, lost_key, place_key
+from node.coordinator.state.executions.scopes import scope_at
 
 WORKER_UNREACHABLE: Final = frozenset({"worker_lost", "coordinator_changed"})
 """The codes of losses that the leader has decided on without a report from the worker."""
@@ -21,12 +22,13 @@ def is_unrepeatable(program: Program, attempt: Attempt) -> bool:
 def may_outlast_grace(x: Execution, program: Program, segment: int) -> bool:
     """Return whether an unrepeatable write may continue after the leader has given it up.
 
-    It may not if giving it up frees a concurrency slot, or starts its compensation.
+    It may not if giving it up can free a concurrency slot or a business key, or starts its compensation.
     """
     policy = program.policies[segment]
     return not (
         program.has_slots
         or x.ancestors
+        or x.business_key
         or (x.starter is not None and x.starter.holds_slot)
         or (policy is not None and policy.undo_if_in_doubt)
     )
@@ -58,3 +60,16 @@ def late_success(x: Execution, step: str, path: tuple[int, ...]) -> LostWrite | 
     if state is None or key in state.in_doubt or key not in state.retained_keys:
         return None
     return state.lost_writes.get(state.retained_keys[key].late)
+
+
+def is_latest_in_doubt(x: Execution, program: Program, segment: int, key: str) -> bool:
+    """Return whether the lost attempt is the latest one of a write that is still in doubt."""
+    state = x.retry_state
+    assert state is not None
+    write = state.lost_writes[key]
+    doubt = state.in_doubt.get(place_key(write.step, write.path))
+    if x.plan != write.plan or doubt is None or doubt.lost != key:
+        return False
+    scope = scope_at(x, program, segment, write.path)
+    attempt = scope.attempts.get(segment) if scope is not None else None
+    return attempt is None or attempt.stage == Stage.DEAD

@@ -222,10 +222,12 @@ class HistoryStore:
             )
             records.write(connection, job.recorded)
             self.recordings.write(job.recorded_events, job.ended)
-            self.recordings.block_after_reencryption(rewritten.recordings_outdated(job, rows), now=job.now)
+            self.recordings.block_after_reencryption(
+                rewritten.recordings_outdated(connection, job, rows), now=job.now
+            )
             self.analytics_backlog.note(
                 [row.number for row in job.finished],
-                [job.now if each.rewritten_at else each.execution.finished_at for each in job.ended],
+                [job.now if each.replaced_at else each.execution.finished_at for each in job.ended],
             )
             count_max = max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished))
             self._retention.delete_expired(job.now, count_max, job.exemptions, is_complete=self.gap is None)
@@ -379,7 +381,7 @@ class HistoryStore:
             "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended again
             [(row.id, row.number) for row in rows],
         )
-        rewritten.before_copy(connection, page.rows, page.rewritten)
+        rewritten.before_copy(connection, page)
         before = connection.total_changes
         connection.executemany(
             "INSERT OR IGNORE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -519,16 +521,20 @@ class HistoryReader:
         rows: list[HistoryRow] = []
         plans: dict[bytes, HistoryPlan] = {}
         times: dict[int, float] = {}
+        amended: dict[int, float] = {}
         size = 0
         found = self._connection.execute(
-            f"SELECT *, {rewritten.REWRITTEN_AT_SQL} AS anew FROM executions WHERE number < ?1 AND number >= ?2 "  # noqa: S608 - our own
-            "AND (finished_at >= ?3 OR anew >= ?3) ORDER BY number DESC",
+            f"SELECT *, {rewritten.REWRITTEN_AT_SQL} AS anew, {rewritten.AMENDED_AT_SQL} AS amended_at "  # noqa: S608 - our own
+            "FROM executions WHERE number < ?1 AND number >= ?2 "
+            "AND (finished_at >= ?3 OR anew >= ?3 OR amended_at >= ?3) ORDER BY number DESC",
             (below, floor[0] if floor else 0, since),
         )
-        for *columns, rewritten_at in found:
+        for *columns, rewritten_at, amended_at in found:
             row = HistoryRow(*columns)
             if rewritten_at:
                 times[row.number] = rewritten_at
+            if amended_at:
+                amended[row.number] = amended_at
             rows.append(row)
             size += len(row.record) + _ROW_BYTES
             if row.plan not in plans_known and row.plan not in plans:
@@ -541,9 +547,11 @@ class HistoryReader:
             if size >= bytes_max:
                 found.close()
                 feature_records = records.between(self._connection, row.number, below, since)
-                return HistoryPage(rows, list(plans.values()), row.number, feature_records, times)
+                return HistoryPage(rows, list(plans.values()), row.number, feature_records, times, amended)
         feature_records = records.between(self._connection, floor[0] if floor else 0, below, since)
-        return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, feature_records, times)
+        return HistoryPage(
+            rows, list(plans.values()), floor[0] if floor else None, feature_records, times, amended
+        )
 
     def workflows_of(self, ids: Sequence[str]) -> dict[str, str]:
         """Return the workflow key (`tenants.key_of`) of each of a few executions, omitting those not stored."""

@@ -42,6 +42,7 @@ class HistoryPage(Struct, array_like=True, frozen=True):
     below: int | None
     records: list[FeatureRecord] = []  # feature records in the page's range of numbers
     rewritten: dict[int, float] = {}  # execution number -> when its record was rewritten
+    amended: dict[int, float] = {}  # the same for its last late result
 
 
 type ImportedPage = HistoryPage | RecordingsPage

@@ -25,7 +25,7 @@ from node.coordinator.state.store.recording_rows import (
     RecordingsPage,
     part_key,
 )
-from node.coordinator.state.store.rewritten import REWRITTEN_AT_SQL
+from node.coordinator.state.store.rewritten import AMENDED_AT_SQL, REWRITTEN_AT_SQL, TABLES
 from node.tenants import name_of
 
 ROWS_MAX: Final = 2000
@@ -83,9 +83,9 @@ def read_executions(connection: sqlite3.Connection, numbers: Sequence[int], byte
     times = ", ".join(map(_exact, ("created_at", "started_at", "finished_at")))
     columns = (
         f"number, id, status, workflow_id, {times}, tags, error, steps_total, steps_done, hex(plan), hex(record), "
-        f"{REWRITTEN_AT_SQL}"
+        f"{REWRITTEN_AT_SQL}, {AMENDED_AT_SQL}"
     )
-    rows, rewritten = [], {}
+    rows, rewritten, amended = [], {}, {}
     found = _select(
         connection, columns, f"{listed} AND number < ?2", json.dumps(numbers), below or NUMBER_MAX
     )
@@ -94,7 +94,9 @@ def read_executions(connection: sqlite3.Connection, numbers: Sequence[int], byte
         rows.append(HistoryRow(*row[:13]))
         if row[13]:
             rewritten[row[0]] = row[13]
-    return HistoryPage(rows, list(plans.values()), below, rewritten=rewritten)
+        if row[14]:
+            amended[row[0]] = row[14]
+    return HistoryPage(rows, list(plans.values()), below, rewritten=rewritten, amended=amended)
 
 
 def read_recordings(connection: sqlite3.Connection, firsts: dict[int, int], bytes_max: int) -> RecordingsPage:
@@ -170,7 +172,8 @@ def delete_executions(history: HistoryStore, numbers: Sequence[int]) -> None:
     source = f"executions WHERE number IN {_LISTED}"
     rows = _select(history._connection, "number, finished_at, workflow_id, tags", source, json.dumps(numbers))
     history._retention.delete(rows)
-    history._connection.execute(f"DELETE FROM rewritten WHERE number IN {_LISTED}", (json.dumps(numbers),))  # noqa: S608 - our own names
+    for table in TABLES:
+        history._connection.execute(f"DELETE FROM {table} WHERE number IN {_LISTED}", (json.dumps(numbers),))  # noqa: S608 - our own names
 
 
 def delete_records(history: HistoryStore, keys: Sequence[tuple[str, int]]) -> None:

@@ -127,7 +127,10 @@ class HistoryPart(MovePart):
             x.number, x.recording = numbers[row.number], numbers[x.recording]
             rows.append(replace(row, number=x.number, record=encode_execution(x)))
         # A later rewrite at the target must count as newer.
-        rewritten = {numbers[n]: at + self.move.clock_offset_s for n, at in page.rewritten.items()}
+        rewritten, amended = (
+            {numbers[n]: at + self.move.clock_offset_s for n, at in times.items()}
+            for times in (page.rewritten, page.amended)
+        )
         heads = [
             replace(
                 head, number=numbers[head.number], retried_as=head.retried_as and numbers[head.retried_as]
@@ -135,7 +138,7 @@ class HistoryPart(MovePart):
             for head in recordings.heads
         ]
         parts = [replace(part, recording=numbers[part.recording]) for part in recordings.parts]
-        executions_page = HistoryPage(rows, page.plans, None, rewritten=rewritten)
+        executions_page = HistoryPage(rows, page.plans, None, rewritten=rewritten, amended=amended)
         return ImportHistory(self.move.ticket, executions_page, RecordingsPage(heads, parts, None))
 
     async def _send_records(self, records: Sequence[FeatureRecord]) -> None:

@@ -140,6 +140,7 @@ class RecordReencryptor:
         if x.calls is not None:
             await self._encrypt_history(x.calls)
         for write in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
+            write.is_unencrypted = not write.arrived_at
             write.result = write.result and await self._encrypt_late_result(write.result)
         x.error = self._encrypt_error(x.error)
         x.journal = [self._encrypt_entry(_without_input_hash(entry)) for entry in x.journal]

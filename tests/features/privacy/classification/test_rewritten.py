@@ -25,9 +25,15 @@ def store(tmp_path: Path) -> Iterator[HistoryStore]:
         yield opened
 
 
-def flush(store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1) -> None:
+def flush(
+    store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1, amended_at: float = 0.0
+) -> None:
     ended = FinishedExecution(
-        cast(Any, SimpleNamespace(finished_at=2.0, number=number, recording=0)), cast(Any, None), at
+        cast(Any, SimpleNamespace(finished_at=2.0, number=number, recording=0)),
+        cast(Any, None),
+        at,
+        0,
+        amended_at,
     )
     job = FlushJob(schema().state(), index=1, term=1, ended=[ended], accepted_before=0)
     job.finished = [FinishedRow(number, "x", "failed", "w", 1.0, 1.0, 2.0, {}, None, 1, 1, b"plan", record)]
@@ -77,3 +83,26 @@ def test_a_running_backup_includes_no_record_whose_keys_it_lacks(store: HistoryS
                 [row[-1] for row in dict(each.history_frames())["executions"]] for each in (earlier, later)
             ]
     assert found == [[b"plain"], [b"sealed"]]
+
+
+def test_a_late_result_reaches_a_returning_replica_and_is_no_reencryption(store, tmp_path):
+    flush(store, b"amended", amended_at=10.0)
+    flush(store, b"plain")
+    with closing(HistoryReader(store.path)) as reader:
+        page = reader.page(below=NUMBER_MAX, since=5.0, plans_known=set(), scan_max=10, bytes_max=1000)
+        assert reader.rewritten_after(0, 10) == []
+    with closing(HistoryStore(tmp_path / "b.db", keep_s=1e6, keep_count_max=100)) as away:
+        flush(away, b"plain")
+        away.mark_gap(9, since=5.0)
+        away.copy_in(page, away.gap, now=11.0)
+        assert records(away) == [b"amended"]
+
+
+def test_the_later_of_an_amendment_and_a_reencryption_wins(store):
+    flush(store, b"sealed", 10.0)
+    flush(store, b"amended", amended_at=20.0)
+    flush(store, b"sealed", 10.0)
+    assert records(store) == [b"amended"]
+    flush(store, b"sealed twice", 30.0)
+    flush(store, b"amended", amended_at=20.0)
+    assert records(store) == [b"sealed twice"]

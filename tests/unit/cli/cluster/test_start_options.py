@@ -16,8 +16,8 @@ import node.process.main
 from cli.server.start_options import start_settings
 from node.addresses import format_address, parse_address
 from node.identity.join_tokens import JoinToken
+from node.language.request_times import duration_s
 from node.process.settings import NodeSettings
-from node.request_times import duration_s
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 

@@ -5,12 +5,15 @@ import contextlib
 import socket
 
 import pytest
+from msgspec.structs import replace
 
+from node.coordinator.engine import StartOptions
 from node.coordinator.leader.workers.write_grace import is_port_closed
 from node.coordinator.operations import RetryOperation, TerminateOperation
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.limits import Limits
 from node.language.messages import Concurrency, RetryPolicy, StepPolicy
+from node.worker.task_protocol import Occupancy
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 
@@ -23,6 +26,8 @@ POLICIES = {
 }
 PLANS = {name: make_plan([Seg(effect="write", policy=each)], name=name) for name, each in POLICIES.items()}
 PLANS["read"] = make_plan([Seg(effect="read")], name="read")
+PLANS["many"] = replace(make_plan([Seg(effect="write")] * 130, name="many"), step_types=("http",) * 130)
+PLANS["http"] = replace(make_plan([Seg(effect="read")], name="http"), step_types=("http",))
 RECEIPT = b"\xa2r1"
 
 
@@ -215,3 +220,101 @@ async def test_only_a_closed_port_shows_that_a_process_has_died():
         address = f"127.0.0.1:{never_accepts.getsockname()[1]}"
         assert not await is_port_closed(address)
     assert await is_port_closed(address)
+
+
+@virtual
+async def test_a_write_is_stopped_before_its_business_key_is_freed(tmp_path):
+    async with running(tmp_path) as (cluster,):
+        options = StartOptions(business_key="order-1", on_conflict="queue")
+        first, second = [await cluster.start("write", options=options) for _ in range(2)]
+        await cluster.until(lambda: cluster.where(first))
+        cut_off(cluster)
+        cluster.nodes["v2"].pool.credits_max = 5
+        await cluster.until(lambda: cluster.where(second), 21)
+        assert cluster.where(first) == []
+
+
+@virtual
+async def test_a_retry_stops_the_write_that_has_outlasted_its_grace_period(tmp_path):
+    async with running(tmp_path, "write") as (cluster, id):
+        cut_off(cluster)
+        await cluster.ended(id)
+        cluster.connect("w1")
+        await asyncio.sleep(2)
+        [old] = frames = cluster.workers["w1"].pool.frames
+        await cluster.coordinator.operations.execute(id, RetryOperation())
+        await asyncio.sleep(1)
+        assert len(frames) == 1
+        assert old not in frames
+
+
+@virtual
+async def test_all_late_results_of_an_ended_execution_are_stored_promptly(tmp_path):
+    async with running(tmp_path) as (cluster,):
+        pool = cluster.workers["w1"].pool
+        pool.credits_max = 400
+        cluster.coordinator.leader.scheduler.workers["w1"].window = None
+        id = await cluster.start("many")
+        await cluster.until(lambda: len(pool.frames) == 130)
+        cut_off(cluster)
+        await cluster.ended(id, 40)
+        for key in list(pool.frames):
+            pool.finish(key, done(PLANS["many"], key[1], RECEIPT))
+        cluster.connect("w1")
+        await asyncio.sleep(5)
+        steps = (await cluster.coordinator.executions.get(id, steps=True)).steps
+        assert [step.in_doubt for step in steps] == [False] * 130
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+@virtual
+async def test_removing_a_node_does_not_exceed_a_concurrency_limit(tmp_path, is_silent):
+    async with running(tmp_path, "limited") as (cluster, first):
+        second = await cluster.start("limited")
+        cluster.nodes["v2"].pool.credits_max = 5
+        if is_silent:
+            cut_off(cluster)
+            await asyncio.sleep(1.6)
+        await cluster.remote.expel("w1")
+        await cluster.until(lambda: cluster.where(second))
+        assert cluster.where(first) == []
+
+
+@virtual
+async def test_adopted_http_requests_do_not_hold_back_a_write(tmp_path):
+    async with running(tmp_path, "http", "http") as (cluster, *_):
+        cluster.elect("v2")
+        await asyncio.sleep(2)
+        id = await cluster.start("write")
+        await cluster.until(lambda: cluster.where(id), 1)
+
+
+@virtual
+async def test_http_requests_do_not_limit_the_writes_that_wait_for_the_network(tmp_path):
+    async with running(tmp_path) as (cluster,):
+        worker = cluster.workers["w1"]
+        worker.pool.credits_max = 200
+        cluster.coordinator.leader.scheduler.workers["w1"].window.size = 64
+
+        def writes():
+            return sum(frame.effect == "write" for frame in worker.pool.frames.values())
+
+        worker.agent.set_pool(worker.pool, None, lambda: Occupancy(2 * writes(), extra_sync=2 * writes()))
+        for plan in ["http"] * 20 + ["write"] * 30:
+            await cluster.start(plan)
+        await cluster.until(lambda: writes() == 30, 10)
+
+
+@virtual
+async def test_a_restarted_member_stays_up_until_the_writes_that_it_may_have_run_are_decided(tmp_path):
+    async with running(tmp_path, "write") as (cluster, _):
+        cut_off(cluster)
+        cluster.depose()
+        cluster.nodes["v1"].restart()
+        cluster.net.connect("v1", "v2")
+        cluster.elect("v2")
+        await asyncio.sleep(0.5)
+        cluster.nodes["v1"].agent.close()
+        await asyncio.sleep(10)
+        assert cluster.coordinator.leader.membership.members["v1"].up
+        await cluster.until(lambda: not cluster.coordinator.leader.membership.members["v1"].up, 12)

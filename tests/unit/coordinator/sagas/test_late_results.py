@@ -1,6 +1,10 @@
 """A late result resolves the write that blocks a cleanup, and never takes back what a workflow has done."""
 
+import pytest
+
 from node.coordinator.run import commands as c
+from node.coordinator.run.retries.in_doubt_writes import key_suffix
+from node.coordinator.state.executions.execution import Attempt
 from node.language.messages import SegmentResult, StepError
 from tests.support.rigs.saga_rig import ROOT, SagaDriver, step, undoable, value, workflow
 
@@ -63,3 +67,14 @@ def test_a_result_is_shown_beside_a_step_whose_error_the_workflow_has_handled():
     assert (charge.in_doubt, charge.late_result.result) == (False, value("receipt"))
     assert [event.step for event in driver.events(ROOT) if event.type == "late_result"] == ["charge"]
     driver.check_recordings()
+
+
+@pytest.mark.parametrize(("in_doubt", "suffix"), [(False, ":r1"), (None, "")])
+def test_a_redrive_gets_a_new_idempotency_key_only_after_a_declared_late_refusal(in_doubt, suffix):
+    driver = SagaDriver()
+    driver.start(workflow([step("charge", policy={"on_exhausted": "dead_letter"})]))
+    lose(driver, "charge")(
+        StepError("step_failed", "no funds", "charge", False, type="StepFailed", in_doubt=in_doubt)
+    )
+    x = driver.root
+    assert key_suffix(x, driver.state.definitions[x.plan].program, x, Attempt(0, generation=1)) == suffix

@@ -9,7 +9,15 @@ import { isWithin } from "./time-travel/navigation"
 
 const ITERATIONS_MAX = 20
 
-export function LateResults({ steps = [], step, path = [] }: { steps?: Step[]; step: string; path?: number[] }) {
+export function LateResults({
+  steps = [],
+  step,
+  path = [],
+}: {
+  steps?: Step[]
+  step: string
+  path?: number[]
+}) {
   const found = steps.flatMap((one) =>
     one.late_result && one.id === step && isWithin(one.path, path)
       ? { ...one.late_result, key: keyOf(one.id, one.path) }
@@ -21,8 +29,8 @@ export function LateResults({ steps = [], step, path = [] }: { steps?: Step[]; s
       {found.slice(0, ITERATIONS_MAX).map(({ key, at, result, error }) => (
         <div key={key}>
           <p className="hint">
-            At <time title={formatUtcTime(at)}>{formatTime(at)}</time>, the lost worker reported that {key}{" "}
-            {error === null ? "succeeded." : `failed: ${error}`}
+            At <time title={formatUtcTime(at)}>{formatTime(at)}</time>, the lost worker reported on {key}:{" "}
+            {error ?? "it succeeded."}
           </p>
           {error === null && <JsonView value={result} name={`late result of ${key}`} />}
         </div>
