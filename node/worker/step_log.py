@@ -12,7 +12,7 @@ from node.worker.messages import LogLine
 log = logging.getLogger("thaiyyal.worker")
 
 WITHHELD: Final = (
-    "… (a line that was not written through Python is withheld, because it might contain "
+    "… (a line that did not come from a step's own Python code is withheld, because it might contain "
     "encrypted values or secrets)"
 )
 

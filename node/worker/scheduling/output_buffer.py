@@ -57,6 +57,8 @@ class PoolOutputBuffer:
 
     def take_log(self, runner: RunnerSlot, message: FromLog) -> None:
         assert runner.process is not None
+        if not message.ticket and (runner.process.keys or runner.process.has_secrets):
+            message = FromLog(0, message.stream, WITHHELD)  # Only an attempt redacts its lines.
         # for example, from a thread that a step started
         is_stray = runner.is_sandboxed and message.ticket not in runner.tasks
         if not is_stray or runner.process.output_budget_allows(len(message.text) + 1):
