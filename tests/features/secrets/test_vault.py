@@ -254,8 +254,7 @@ def test_a_worker_reads_links_reports_waits_to_each_leader_and_revokes_leases_on
             waits(voter, read, "sealed")
             outlast_limits()
         assert ended(voter, read)["final_output"][::-1] == "of-version-one"
-        # The write had started when it lost its leader.
-        assert ended(voter, id)["error"]["code"] == "outcome_unknown"
+        assert ended(voter, id)["error"] is None, "an unrepeatable write outlasts its leader"
         put_rules(voter, "")
 
         link(voter, "refund_db", "batch:database/creds/refunds")

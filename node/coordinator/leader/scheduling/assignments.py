@@ -71,7 +71,7 @@ class Assignments:
         if (size := size_of(ready.program, ready.attempt)) is not None:
             worker.holding[key] = size, worker.since
         elif not ready.program.awaits[key[1]]:
-            worker.in_slots[key] = None
+            worker.in_slots[key] = 0.0
         return worker
 
     def release(self, worker_id: str, key: AttemptKey) -> ReadyAttempt | None:

@@ -40,7 +40,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.handover import active_attempt
 from node.coordinator.run.retries.in_doubt_writes import repeat_expiry
-from node.coordinator.run.retries.lost_writes import late_success, may_outlast_grace
+from node.coordinator.run.retries.lost_writes import is_unrepeatable, late_success, may_outlast_grace
 from node.coordinator.settings import Settings
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.effects import ReadyAttempt
@@ -61,6 +61,7 @@ _SIZED_EVERY_S: Final = 0.1
 """The interval between scheduling passes for attempts with `resources` while nothing changes. A pass is expensive."""
 _PAUSED_RECHECK_S: Final = 60.0
 """The interval by which a `schedule_to_start_s` is extended while the cluster is paused."""
+_SILENT_S: Final = 0.75  # A worker with tasks sends a heartbeat every 0.5 s.
 _WAIT_CHARS_MAX: Final = 1000
 _EXPIRED_REPEAT_TEXT: Final = (
     "it is not known whether the step took effect, and it was not repeated, because the service may have forgotten "
@@ -624,11 +625,18 @@ class Dispatcher:
     def _check_heartbeats(self) -> None:
         """Cancel attempts that have missed their heartbeat. They are then reported with the error `timeout`."""
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
-        for key in self.heartbeats.overdue(self._loop.time()):
+        for key in self.heartbeats.overdue(self._loop.time(), self._is_write_of_silent_worker):
             self._scheduler.assignments.cancel(key)
         due = self.heartbeats.next_due()
         if due is not None:
             self._check_heartbeats_by(due)
+
+    def _is_write_of_silent_worker(self, key: AttemptKey) -> bool:
+        """Return whether the attempt is an unrepeatable write whose worker has missed a heartbeat of its own."""
+        worker = self._scheduler.assignments.worker_of(key)
+        if worker is None or self._loop.time() - worker.heard_at < _SILENT_S:
+            return False
+        return is_unrepeatable(worker.running[key].program, worker.running[key].attempt)
 
     def frame(self, ready: ReadyAttempt, now: float, early: CallEvent | None = None) -> TaskFrame:
         """Build the task frame that is sent to the worker. `early` is as in `task_for`."""

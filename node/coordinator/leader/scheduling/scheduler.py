@@ -96,7 +96,7 @@ def _accounts(
     return account, account.inner.account(flow, weight)
 
 
-def _worker_for(ready: ReadyAttempt, candidates: Candidates) -> Worker | None:
+def _worker_for(ready: ReadyAttempt, candidates: Candidates, at: float) -> Worker | None:
     """Return the best worker. One at which an unrepeatable write would wait counts as full for the rest of the pass.
 
     Otherwise, later tasks could be prefetched to that worker forever.
@@ -105,7 +105,7 @@ def _worker_for(ready: ReadyAttempt, candidates: Candidates) -> Worker | None:
     cost_s = program.costs_s[segment]
     worker = candidates.best(ready, cost_s)
     if ready.attempt.failures >= program.unrepeatable_from[segment] and not program.awaits[segment]:
-        while worker is not None and not worker.would_start_soon(cost_s):
+        while worker is not None and not worker.would_start_soon(cost_s, at):
             worker.left = 0
             worker = candidates.best(ready, cost_s)
     return worker
@@ -382,7 +382,7 @@ class Scheduler:
                     if self.selector is None
                     else self.selector.candidates(needed, now, at)
                 )
-            best = _worker_for(ready, found)
+            best = _worker_for(ready, found, at)
             if best is None or (lane.tenant and not self.quotas.admits(entry)):
                 if order is None:
                     break
@@ -434,7 +434,7 @@ class Scheduler:
                 else:
                     worker = None
             elif candidates is not None and not rest and ready.attempt.stage != Stage.QUEUED:
-                worker = _worker_for(ready, candidates)
+                worker = _worker_for(ready, candidates, at)
                 if worker is not None:
                     worker.left -= 1
             if worker is None:
@@ -461,7 +461,7 @@ class Scheduler:
         worker.dispatched[key] = at, work_s
         worker.work_s += work_s
         if work_s:
-            worker.in_slots[key] = None
+            worker.in_slots[key] = at
         self.assignments.assigned[key] = worker
         self.dispatched_total += 1
         queue.dispatched_total += 1

@@ -13,6 +13,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.leader.scheduling.lanes import (
@@ -42,6 +43,8 @@ LOCAL_WORK_S: Final = 0.004
 """The work per slot up to which short tasks stay local. They then wait no longer than a round trip would take."""
 WRITE_WAIT_S: Final = 0.005
 """How long an unrepeatable write may wait for a slot at its worker. If that worker is lost, it is in doubt."""
+_OVERRUN_S: Final = 0.25
+"""How long the same tasks may hold all slots before their short estimates no longer count."""
 
 
 class WorkerSink(Protocol):
@@ -86,6 +89,7 @@ class Worker:
         "credits",
         "dispatched",
         "finishing",
+        "heard_at",
         "holding",
         "id",
         "in_slots",
@@ -145,7 +149,9 @@ class Worker:
         self.dispatched: dict[AttemptKey, tuple[float, float]] = {}
         """The dispatch time and the estimated work of each attempt that `assign` has given to this worker."""
         self.work_s = 0.0  # The sum of that estimated work.
-        self.in_slots: dict[AttemptKey, None] = {}  # The unsized attempts that are not known to be async.
+        self.in_slots: dict[AttemptKey, float] = {}
+        """The dispatch time of each unsized attempt that is not known to be async. 0 if it was adopted."""
+        self.heard_at = float("inf")  # Event loop time of its last heartbeat, if it has sent one.
         self.waiting: dict[AttemptKey, tuple[str, float]] = {}
         """The store that each blocked attempt waits for, and when that was reported. These do not count as
         prefetched.
@@ -174,17 +180,23 @@ class Worker:
                 limit = min(limit + max(len(self.waiting), self.occupancy.extra), self.capacity)
         return limit - len(self.running) - len(self.reserved) + len(self.holding)
 
-    def would_start_soon(self, cost_s: float) -> bool:
+    def would_start_soon(self, cost_s: float, at: float) -> bool:
         """Return whether one more task with this estimated cost would get a slot within `WRITE_WAIT_S`."""
         if self.window is None:
             return True
-        granted, tasks = len(self.reserved), len(self.running)
-        adopted = tasks - len(self.dispatched)
-        if not adopted and self.work_s + granted * cost_s <= self.slots * (WRITE_WAIT_S + self.way_s):
+        if self.occupancy.queued:
+            return False
+        granted, in_slots = len(self.reserved), self.in_slots
+        if len(in_slots) + granted < self.slots:
             return True
+        if self.work_s + granted * cost_s <= self.slots * (WRITE_WAIT_S + self.way_s):
+            all_taken_at = next(islice(in_slots.values(), max(self.slots - 1, 0), None), at)
+            if at - all_taken_at <= _OVERRUN_S + self.way_s:
+                return True
         # Both are upper bounds: the leader knows some tasks to be async, and the worker others.
-        by_plan = len(self.in_slots) - self.occupancy.extra_sync
-        return min(by_plan, tasks - len(self.holding) - self.occupancy.extra) + granted < self.slots
+        by_plan = len(in_slots) - max(self.occupancy.extra_sync, len(in_slots.keys() & self.waiting))
+        by_worker = len(self.running) - len(self.holding) - max(self.occupancy.extra, len(self.waiting))
+        return min(by_plan, by_worker) + granted < self.slots
 
     @property
     def reserved_resources(self) -> ResourceSize:

@@ -10,7 +10,7 @@ seconds while it runs, in case the leader is lost.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from node.coordinator.operations import HeartbeatView
@@ -86,12 +86,14 @@ class HeartbeatMonitor:
         if watched is not None:
             self._watched[key] = (now + WAIT_REPORT_TTL_S + watched[1], watched[1])
 
-    def overdue(self, now: float) -> list[AttemptKey]:
-        """Return the overdue attempts. One that does not end is returned again after another `heartbeat_s`."""
-        found = [key for key, (due, _) in self._watched.items() if due <= now]
-        for key in found:
+    def overdue(self, now: float, is_excused: Callable[[AttemptKey], bool]) -> list[AttemptKey]:
+        """Return the overdue attempts that are not excused. All of them get another `heartbeat_s`."""
+        found = []
+        for key in [key for key, (due, _) in self._watched.items() if due <= now]:
             self.watch(key, self._watched[key][1], now)
-            self._silent.add(key)
+            if not is_excused(key):
+                self._silent.add(key)
+                found.append(key)
         return found
 
     def suspend(self, keys: Iterable[AttemptKey]) -> None:

@@ -91,7 +91,7 @@ class LeaseRenewer:
             self._resize(remote, beat.slots)
         if remote.is_attached:
             worker = self._leader.scheduler.workers[peer]
-            worker.busy = beat.busy
+            worker.busy, worker.heard_at = beat.busy, now
             apply_occupancy(self._leader, worker, beat.occupancy, now)
             if now - remote.stops_sent_at > self._settings.stop_again_s:
                 remote.stops_sent_at = now

@@ -1,8 +1,8 @@
 """Applies the occupancy that a worker reports, so that it holds only the tasks that it can start.
 
 - Tasks that wait inside their step, for example for the network, extend the worker's prefetch window.
-- Tasks that wait for a slot are recalled if another worker has a free one. The worker returns a task only if it has not
-  started, so this is safe for writes.
+- Tasks that wait for a slot are recalled if another worker has a free one. Unrepeatable writes are always recalled.
+  The worker returns a task only if it has not started, so this is safe for writes.
 - The `heartbeat_s` of a task does not run before the task has started.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.scheduling.worker_selection import Worker, with_recorded_python
+from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.language.policies.policy import preference_score
 from node.worker.task_protocol import Occupancy
 
@@ -36,10 +37,13 @@ def _recall_queued(leader: Leader, worker: Worker, now: float) -> None:
     workers = leader.scheduler.workers.values()
     free = {each: count for each in workers if each is not worker and (count := _startable(each)) > 0}
     for key in reversed(worker.occupancy.queued):  # The oldest ones are the next to start where they are.
-        if not free:
-            return
         ready = worker.running.get(key)
         if ready is None or key in worker.stopping or key in worker.finishing:
+            continue
+        if is_unrepeatable(ready.program, ready.attempt):
+            worker.sink.give_back(key, cancelled=False)
+            continue
+        if not free:
             continue
         lane = ready.program.queues[key[1]], *leader.dispatcher.labels_for(ready), None
         queue, required, preferred, _ = with_recorded_python(lane, workers)

@@ -13,6 +13,7 @@ from node.coordinator.operations import RetryOperation, TerminateOperation
 from node.coordinator.settings import Settings, with_limits
 from node.coordinator.state.limits import Limits
 from node.language.messages import Concurrency, RetryPolicy, StepPolicy
+from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_protocol import Occupancy
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
@@ -22,6 +23,7 @@ POLICIES = {
     "queued": StepPolicy(on_exhausted="dead_letter"),
     "limited": StepPolicy(concurrency=Concurrency(1)),
     "retried": retrying(2),
+    "heartbeat": StepPolicy(heartbeat_s=3.0),
     "not after a loss": StepPolicy(retry=RetryPolicy(max_attempts=5, non_retryable=("outcome_unknown",))),
 }
 PLANS = {name: make_plan([Seg(effect="write", policy=each)], name=name) for name, each in POLICIES.items()}
@@ -318,3 +320,45 @@ async def test_a_restarted_member_stays_up_until_the_writes_that_it_may_have_run
         await asyncio.sleep(10)
         assert cluster.coordinator.leader.membership.members["v1"].up
         await cluster.until(lambda: not cluster.coordinator.leader.membership.members["v1"].up, 12)
+
+
+@virtual
+async def test_a_pause_of_its_worker_does_not_count_as_a_missed_heartbeat_of_a_write(tmp_path):
+    async with running(tmp_path, "heartbeat") as (cluster, id):
+        await asyncio.sleep(1.8)
+        held, arrive = [], cluster.net._arrive
+        cluster.net._arrive = lambda *sent: held.append(sent) if "w1" in sent[:2] else arrive(*sent)
+        await asyncio.sleep(1.5)
+        cluster.net._arrive = arrive
+        for sent in held:
+            arrive(*sent)
+        await asyncio.sleep(1)
+        assert cluster.where(id) == ["w1"]
+        assert (await cluster.ended(id, 5)).error.code == "timeout"
+
+
+@virtual
+async def test_writes_that_were_fast_until_now_do_not_stay_queued_at_a_worker(tmp_path):
+    async with running(tmp_path) as (cluster,):
+        worker = cluster.workers["w1"]
+        pool = worker.pool
+        pool.credits_max, pool.behave = 100, lambda _: done(PLANS["write"], 0, RECEIPT)
+        for _ in range(6):
+            for id in [await cluster.start("write") for _ in range(20)]:
+                await cluster.ended(id)
+        pool.behave = stay_running
+        for _ in range(20):
+            await cluster.start("write")
+        await asyncio.sleep(0.3)
+        assert len(pool.frames) > 2
+
+        def give_back(keys, **_):
+            for key in keys:
+                del pool.frames[key]
+            lost = AttemptLoss("not_taken", "recalled", False, False)
+            worker.agent.on_results([TaskOutcome(*key, None, lost) for key in keys])
+
+        pool.give_back = give_back
+        worker.agent.set_pool(pool, None, lambda: Occupancy(queued=list(pool.frames)[2:]))
+        await asyncio.sleep(3)
+        assert len(pool.frames) == 2
