@@ -129,6 +129,7 @@ class Raft:
         self._leader_ready_term = 0
         self._pump_scheduled = False
         self._syncing = False
+        self._sync_started_at = 0.0
         self._unsynced_seq = 0
         """The newest write_seq that is in the journal but not yet part of a sync, or 0 if there is none."""
         self._timer: asyncio.TimerHandle | None = None
@@ -318,7 +319,7 @@ class Raft:
             snapshots_made_total=counters.snapshots_made,
             snapshot_bytes_sent_total=counters.snapshot_bytes_sent,
             snapshot_bytes_received_total=counters.snapshot_bytes_received,
-            sync_latency_s=counters.sync_latency_s,
+            sync_latency_s=self._stalled_sync_s() or counters.sync_latency_s,
             commit_latency_s=counters.commit_latency_s,
             failure=str(self._failure) if self._failure is not None else None,
         )
@@ -651,10 +652,15 @@ class Raft:
             self._apply(output.apply_to)
         self._arm_timer()
 
+    def _stalled_sync_s(self) -> float:
+        """Return the age of a sync that has stalled, or 0. The average includes only those that have ended."""
+        age_s = perf_counter() - self._sync_started_at
+        return age_s if self._syncing and age_s > self._core._settings.slow_disk_s else 0.0
+
     def _start_sync(self) -> None:
         seq, self._unsynced_seq = self._unsynced_seq, 0
         self._syncing = True
-        started = perf_counter()
+        started = self._sync_started_at = perf_counter()
 
         def done(_: None, error: BaseException | None) -> None:
             self._syncing = False

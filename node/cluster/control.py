@@ -11,6 +11,7 @@ The leader's view of the cluster comes from node/cluster/membership/observer.py.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -150,6 +151,7 @@ class ClusterControl:
         self._rotation = rotation
         self._token_text = token_text
         self._on_left = on_left
+        self._departing = asyncio.Lock()
         self._other_partitions = other_partitions
         self._settings = settings or ControlSettings()
         self._clock = clock or asyncio.get_running_loop().time
@@ -504,7 +506,11 @@ class ClusterControl:
             if method == "remove":
                 self._check_may_remove(sender, request)
             try:
-                return _encode(await handle(request))
+                # Each departure is checked against the result of the previous one.
+                async with (
+                    self._departing if method in ("drain", "leave", "remove") else contextlib.nullcontext()
+                ):
+                    return _encode(await handle(request))
             except log_errors.RaftError as error:
                 raise _translate_raft_error(error) from error
 
@@ -635,7 +641,19 @@ class ClusterControl:
             member.id, request.on, within_s=request.within_s, keeps_vote=keeps_vote
         )
         self.membership.poke()
+        if request.on and keeps_vote:
+            await self._wait_for_other_voters()
         return await self._member_view(member.id)
+
+    async def _wait_for_other_voters(self) -> None:
+        """Give all voters a second to store the last commit, because `can_stop` counts only those that have."""
+        _, replicated = self._coordinator_and_log()
+        index = replicated.status().commit_index
+        for _ in range(50):
+            await asyncio.sleep(0.02)
+            status = replicated.status()
+            if all(status.match.get(id, index) >= index for id in status.voters):
+                return
 
     async def _on_pause(self, request: _PauseRequest) -> MemberView:
         coordinator, _ = self._coordinator_and_log()

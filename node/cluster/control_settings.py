@@ -35,8 +35,8 @@ class ControlSettings:
     """Time that the leader's disk must stay full before leadership moves to a voter with free space. One failed flush
     may be transient."""
     full_pause_s: float = 60.0
-    """Minimum time between leadership transfers for a full disk, so that voters filling up in turn do not cause
-    constant transfers."""
+    """Minimum time between leadership transfers for a full or slow disk, so that voters with the same problem do not
+    cause constant transfers."""
     facts_interval_s: float = facts.INTERVAL_S
     """Interval at which a node with a replica reports its status to the leader. Four reports may be lost
     (`FACTS_AGE_MAX_S`)."""

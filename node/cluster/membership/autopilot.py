@@ -6,7 +6,7 @@ next action. `controller.py` calls both regularly on the leader, and carries out
 The rules, in order of priority:
 
 - Rule 1: After every change, a majority of the voters must be working. A node is working if it is alive and its log is
-  within `lag_entries_max` entries or `lag_s` of the commit index.
+  within `lag_entries_max` entries or `lag_s` of the commit index. A voter's log must also not be stuck.
 - Rule 2: The number of voters settles at an odd number, because an even one tolerates no additional failure. Growing
   from one to three passes through two, so it starts only when both new nodes are ready. An even number that lasts for
   `even_after_s` is undone.
@@ -41,6 +41,9 @@ SETBACKS_MAX: Final = 5
 
 PROMOTIONS_REFUSED_MAX: Final = 5
 """After Raft rejects this many promotions of a learner, it does not count as ready for a minute."""
+
+STUCK_S: Final = 5.0
+"""How long a voter that is behind may store nothing before it counts as not working."""
 
 _SLOTS_FOR_REPLACEMENTS: Final = 2
 """The slots of `learners_max` that are unavailable to nodes that are learners only because of rule 6."""
@@ -192,6 +195,8 @@ class CandidateHealth:
     failing_since: float | None = None  # not working
     ready_since: float | None = None
     draining_since: float | None = None
+    drain_index: int = 0  # the commit index when its drain was first observed
+    behind: tuple[int, float] | None = None  # its match while it lacks committed entries, and since when
     learner_since: float | None = None
     tried_at: float = float("-inf")  # when it was last dropped as a learner
     setbacks: int = 0
@@ -280,7 +285,10 @@ def _update_health(
     keeps_up = seat.match > 0 and (
         now.commit_index - seat.match <= settings.lag_entries_max or seat.match >= reference
     )
-    working = leads or (seat.alive and keeps_up)
+    behind = None
+    if seat.vote == "voter" and seat.match < now.commit_index:
+        behind = before.behind if before.behind and before.behind[0] == seat.match else (seat.match, at)
+    working = leads or (seat.alive and keeps_up and (behind is None or at - behind[1] < STUCK_S))
     ready = working and seat.history_complete and seat.member and seat.may_vote and not seat.draining
     setbacks = before.setbacks
     if before.ready_since is not None:
@@ -293,6 +301,8 @@ def _update_health(
         failing_since=None if working else _since(None if seat.is_excused else before.failing_since, at),
         ready_since=_since(before.ready_since, at) if ready else None,
         draining_since=_since(before.draining_since, at) if seat.draining else None,
+        drain_index=(before.drain_index or now.commit_index) if seat.draining else 0,
+        behind=behind,
         learner_since=_since(before.learner_since, at) if seat.vote == "learner" else None,
         tried_at=at if before.learner_since is not None and seat.vote == "none" else before.tried_at,
         setbacks=setbacks,
@@ -324,9 +334,23 @@ def removal_is_safe(now: ClusterObservation, memory: AutopilotMemory, node_id: s
 
 
 def can_stop(now: ClusterObservation, memory: AutopilotMemory, node_id: str) -> bool:
-    """Return whether a majority of the voters would work while this one is stopped."""
-    voters = [seat.id for seat in now.seats if seat.vote == "voter"]
-    return sum(memory.health[id].working for id in voters if id != node_id) >= majority(len(voters))
+    """Return whether a majority of the voters would work while this draining one is stopped.
+
+    Only voters that have stored its drain count. Those that began to drain earlier may be stopped at any time.
+    """
+    voters, health = [seat for seat in now.seats if seat.vote == "voter"], memory.health
+
+    def turn(id: str) -> tuple[float, str]:
+        return _since(health[id].draining_since, float("inf")), id
+
+    staying = [
+        seat
+        for seat in voters
+        if health[seat.id].working
+        and turn(seat.id) > turn(node_id)
+        and (seat.id == now.leader_id or seat.match >= health[node_id].drain_index)
+    ]
+    return len(staying) >= majority(len(voters))
 
 
 def is_eligible_voter(seat: VoterCandidate) -> bool:

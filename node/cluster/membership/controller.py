@@ -125,6 +125,9 @@ class MembershipController:
                     "this node's disk is slow; leadership was transferred to a voter with a healthy disk",
                     extra={"event": "cluster.slow_disk"},
                 )
+                # If the leader's own load is the cause, the voters would otherwise pass leadership around.
+                await asyncio.sleep(self._settings.full_pause_s)
+                self._healthy_disks = asyncio.Queue(1)
 
     async def step_down(self, timeout_s: float, *, among: Collection[str] | None = None) -> bool:
         """Transfer leadership to a working voter, and return whether this node no longer leads.

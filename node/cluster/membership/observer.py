@@ -399,7 +399,7 @@ class ClusterObserver:
         return found
 
 
-_STILL_NEEDED: Final = "do not stop it yet: the other voters that are up are not a majority"
+_STILL_NEEDED: Final = "do not stop it yet: too few other voters are up, caught up and not draining"
 _DETAILS: Final[dict[MemberStatus, str]] = {
     "up": "",
     "deaf": "it is up, but its task connection does not respond, so it gets no work",

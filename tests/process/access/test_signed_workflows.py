@@ -79,7 +79,8 @@ async def test_only_signed_workflows_are_registered_and_the_signer_is_recorded(
     assert await said(register) == transcribed("refund", 1, "ann")
     await said("workflows register old.yaml --id old")
     plan = voter.request("POST", "/v1/access/rules:plan", {"text": RULES[0]})
-    assert [each["thing"] for each in plan["changes"]] == ["workflow old"]
+    # Another test of this cluster may have run an inline workflow.
+    assert {each["thing"] for each in plan["changes"]} - {"workflow inline"} == {"workflow old"}
 
     voter.kill()
     await asyncio.to_thread(voter.start)

@@ -18,6 +18,7 @@ from node.cluster.membership.autopilot import (
     Readdress,
     Remove,
     VoterCandidate,
+    can_stop,
     decide,
     losses_survived,
     observe,
@@ -386,3 +387,13 @@ def test_a_former_voter_follows_the_log_until_it_has_erased_the_tenants_that_hav
     assert AutopilotDriver().stay(5, *three, former, standby("n5")) == [Learn("n4", "")]
     assert AutopilotDriver().stay(400, *three, learning) == []
     assert AutopilotDriver().stay(400, *three, replace(learning, has_old_tenants=False)) == [Remove("n4")]
+
+
+def test_a_voter_whose_log_is_stuck_does_not_count():
+    driver = AutopilotDriver()
+    seats = voter("n1"), voter("n2", draining=True, keeps_vote=True), voter("n3", match=COMMIT - 1)
+    now = ClusterObservation(leader_id="n1", commit_index=COMMIT, seats=seats)
+    driver.stay(1, *seats)
+    assert (working_voters(now, driver.memory), can_stop(now, driver.memory, "n2")) == (3, False)
+    driver.stay(5, *seats)
+    assert working_voters(now, driver.memory) == 2

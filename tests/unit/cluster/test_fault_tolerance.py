@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable
 
 import pytest
@@ -149,3 +150,20 @@ def test_the_voters_shrink_only_without_a_replacement(
     seats += [VoterCandidate(id=f"s{n}") for n in range(standbys)] + [VoterCandidate(id="down", alive=False)]
     now = ClusterObservation(leader_id="v0", commit_index=1, seats=tuple(seats))
     assert bool(describe_lasting_loss(now, departing)) == shrinks
+
+
+async def test_of_two_draining_voters_only_the_first_may_be_stopped(upgraded):
+    leader, first, second = await roles(upgraded)
+    assert (await leader.control.drain(first.name, on=True)).drained
+    assert not (await leader.control.drain(second.name, on=True)).drained
+    assert (await view_of(leader, first.name)).drained
+    await leader.control.drain(first.name, on=False)
+    assert (await view_of(leader, second.name)).drained
+
+
+async def test_concurrent_drains_cannot_both_count_on_one_standby(upgraded):
+    await upgraded.join("n4")
+    leader, *others = await roles(upgraded)
+    drains = [leader.control.drain(each.name, on=True, give_up_vote=True) for each in others]
+    results = await asyncio.gather(*drains, return_exceptions=True)
+    assert sorted(type(each).__name__ for each in results) == ["ConsentRequired", "MemberView"]

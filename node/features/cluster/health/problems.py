@@ -92,7 +92,7 @@ def _disk_problems(report: HealthReport) -> Iterator[MemberProblem]:
     for file in report.damaged_files:
         yield MemberProblem("damage", "fail", f"{file} is damaged", replacement_advice(Path(file)))
     if report.sync_s > SYNC_SLOW_S:
-        text = f"a synced write to its log takes {report.sync_s * 1000:.0f} ms on average"
+        text = f"a synced write to its log takes {report.sync_s * 1000:.0f} ms"
         advice = "Check that node's disk, and put its data directory on a dedicated local SSD."
         yield MemberProblem("slow_disk", "warn", text, advice)
 
