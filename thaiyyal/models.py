@@ -60,6 +60,7 @@ class LateResult:
     at: str
     result: Any = None
     error: str | None = None
+    used: bool = False
 
 
 @dataclass(frozen=True, slots=True)

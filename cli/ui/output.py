@@ -553,11 +553,12 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
         result = f"in doubt: {result or 'it may have taken effect'}"
     if (late := step.late_result) is not None:
         outcome = value_text(late.result, width=60) if late.error is None else f"failed: {late.error}"
-        result = (
-            f"{result} (late result: {outcome})"
-            if result and result != outcome
-            else f"late result: {outcome}"
-        )
+        if late.used:
+            result = f"late result: {outcome}"
+        elif late.error is None:
+            result = f"took effect twice if it was sent again; unused late result: {outcome}"
+        elif step.in_doubt:
+            result = f"in doubt; late result: {outcome}"
     if step.phase:
         role = f"compensates {step.compensates}" if step.compensates else "finally"
         result = f"{role}: {result}" if result else role

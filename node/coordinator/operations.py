@@ -247,6 +247,12 @@ class LateResultView(Struct, frozen=True, array_like=True):
     at: Annotated[Timestamp, Doc("The time at which it arrived.")]
     result: Annotated[BigValue, Doc("The result of the write, or null if it failed.")]
     error: Annotated[str | None, Doc("The error message, or null if the write succeeded.")]
+    used: Annotated[
+        bool,
+        Doc(
+            "Whether it has ended the doubt. Otherwise, a write that was sent again may have taken effect twice."
+        ),
+    ] = False
 
 
 class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):

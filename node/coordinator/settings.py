@@ -294,6 +294,10 @@ _REPLICATED_LIMITS: Final = {
     "payloads_bytes_max": ("payloads", "bytes_max"),
     "payloads_count_max": ("payloads", "count_max"),
 }
+_TIMEOUT_RANGES: Final = {
+    "worker_lease_s": (WORKER_LEASE_S_MIN, WORKER_LEASE_S_MAX),
+    "write_grace_s": (1, 600),
+}
 
 
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
@@ -312,6 +316,11 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             value = int(text) if is_integer else float(text)
         except ValueError:
             value = -1
+        if name in _TIMEOUT_RANGES and not _TIMEOUT_RANGES[name][0] <= value <= _TIMEOUT_RANGES[name][1]:
+            least_s, most_s = _TIMEOUT_RANGES[name]
+            raise ValueError(
+                f"{name} must be a number of seconds from {least_s:g} to {most_s:g}, not {text!r}"
+            )
         least = 0 if name in ("recordings_bytes_max", "sleep_after_s") else 1
         if not least <= value < 2**53:
             raise ValueError(
@@ -319,11 +328,7 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
             )
         if name == "audit_segment_max" and value > AUDIT_SEGMENT_RECORDS_MAX:
             raise ValueError(f"{name} must be at most {AUDIT_SEGMENT_RECORDS_MAX}, not {text}")
-        if name == "worker_lease_s" and not WORKER_LEASE_S_MIN <= value <= WORKER_LEASE_S_MAX:
-            raise ValueError(
-                f"{name} must be from {WORKER_LEASE_S_MIN:g} to {WORKER_LEASE_S_MAX:g}, not {text}"
-            )
-        if name in ("worker_lease_s", "write_grace_s"):
+        if name in _TIMEOUT_RANGES:
             replicated = msgspec.structs.replace(replicated, **{name: value})
         elif name in _REPLICATED_LIMITS:
             group, limit = _REPLICATED_LIMITS[name]

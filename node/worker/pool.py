@@ -312,7 +312,8 @@ class WorkerPool:
 
     def occupancy(self) -> Occupancy | None:
         """Return the tasks that wait, if there are any."""
-        return occupancy_of(self._tasks.values(), self._groups(), clocks.awake())
+        fetching = () if self._pending_secrets is None else self._pending_secrets.fetches
+        return occupancy_of(self._tasks.values(), self._groups(), fetching, clocks.awake())
 
     def demand(self) -> float:
         """Return how many runners would be busy if there were enough of them."""

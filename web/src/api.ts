@@ -85,7 +85,7 @@ export interface Step {
   usage?: Usage | null
   heartbeat?: Heartbeat
   /** The outcome of a write that arrived after its worker was declared lost. */
-  late_result?: { at: string; result: Json; error: string | null }
+  late_result?: { at: string; result: Json; error: string | null; used: boolean }
 }
 
 /** A write that is in doubt, or that a retry or redrive would send. It may belong to a child execution. */

@@ -33,7 +33,7 @@ PARENT = "executions"
 @click.argument("execution_id", metavar="ID")
 @click.argument("step")
 @click.option("--value", metavar="JSON|@FILE", default="null", help="Value to use as the step's result.")
-@click.option("--path", metavar="0,2", default="", help="Loop iteration, if the step is inside loops.")
+@click.option("--path", metavar="0,2", default="", help="Loop iteration, or the number of a function's call.")
 @resend_unknown_option
 @repeat_writes_option
 @reason_option

@@ -248,6 +248,7 @@ def step_object(step: StepView) -> dict[str, Any]:
             "at": time_text(late.at),
             "result": Raw(value_json(late.result)),
             "error": late.error,
+            "used": late.used,
         }
     return data
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import Final
 
 from node.worker.messages import TaskKey
@@ -16,8 +16,13 @@ WAITING_S: Final = 0.09
 _GROWTH_MAX: Final = 32  # The next tasks may need slots after all, so only this many are requested at once.
 
 
-def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: float) -> Occupancy | None:
-    """Return the occupancy for the leader, or None if no task waits. `now` is from `clocks.awake`."""
+def occupancy_of(
+    tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], fetching: Container[Dispatch], now: float
+) -> Occupancy | None:
+    """Return the occupancy for the leader, or None if no task waits. `now` is from `clocks.awake`.
+
+    The tasks in `fetching` wait for their secrets, and have left the queue in which they last waited.
+    """
     full = {
         id(queue)
         for group in groups
@@ -29,7 +34,9 @@ def occupancy_of(tasks: Iterable[Dispatch], groups: Sequence[RunnerGroup], now: 
         if now - dispatch.accepted_at < WAITING_S:
             break  # The rest are newer.
         if dispatch.runner is None:
-            (queued if id(dispatch.queue) in full else preparing).append(dispatch.key)
+            (queued if id(dispatch.queue) in full and dispatch not in fetching else preparing).append(
+                dispatch.key
+            )
         elif dispatch.profile is not None and dispatch.frame.size is None:
             if dispatch.is_io:
                 awaiting += bool(dispatch.package or dispatch.profile.kind.python_steps)

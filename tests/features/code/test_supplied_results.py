@@ -29,6 +29,17 @@ SHOP = """
     async def pay(ctx, ledger: str):
         await ctx.with_policy(undo=void).call(charge, ledger=ledger)
 
+    @step_type("note")
+    def note(*, ledger: str, text: str) -> None:
+        with open(ledger, "a") as file:
+            print(text, file=file)
+
+    @workflow
+    async def plain(ctx, ledger: str):
+        await ctx.call(note, ledger=ledger, text="ordered")
+        receipt = await ctx.call(charge, ledger=ledger)
+        await ctx.call(note, ledger=ledger, text=repr(receipt))
+
     @workflow
     async def stop(ctx):
         return repr(await ctx.with_policy(on_exhausted="dead_letter").call(charge, ledger=""))
@@ -64,3 +75,21 @@ def test_the_value_of_a_skipped_step_or_a_dead_letter_must_fit_its_annotation(cl
         client.dead_letters.resolve(stopped.id, 7)
     client.dead_letters.resolve(stopped.id, {"amount": "1.50"})
     assert client.wait(id).final_output == "Receipt(amount=Decimal('1.50'))"
+
+
+def test_an_in_doubt_call_that_has_failed_its_function_can_be_given_its_result(client, tmp_path):
+    ledger = tmp_path / "ledger"
+    id = client.start(workflow_id="plain", inputs={"ledger": str(ledger)}).id
+    assert client.wait(id).error.code == "outcome_unknown"
+    with pytest.raises(ApiError, match=f"executions skip {id} charge --path 1 --value JSON"):
+        client.retry(id)
+    for step, path in (("charge", []), ("charge", [0]), ("note", [0])):
+        with pytest.raises(ApiError, match="that is `charge --path 1`"):
+            client.skip(id, step, value={"amount": "1.50"}, path=path)
+    with pytest.raises(ApiError, match="missing required field `amount`"):
+        client.skip(id, "charge", value={}, path=[1])
+    client.skip(id, "charge", value={"amount": "1.50"}, path=[1])
+    assert client.wait(id).status == "completed"
+    assert ledger.read_text() == "ordered\nReceipt(amount=Decimal('1.50'))\n"
+    steps = client.get(id, steps=True).steps
+    assert [(each.status, each.in_doubt) for each in steps if each.id == "charge"] == [("skipped", False)]

@@ -241,8 +241,7 @@ class Worker:
             api_address=f"{node_id}:7410",
             role=role,
             version="1",
-            slots=2,
-            **{"level": LEVEL, **info},
+            **{"level": LEVEL, "slots": 2, **info},
         )
         self.port = TaskPort(node_id, Links(cluster.net, node_id))
         self.leaders: list[tuple[str, int]] = []
@@ -504,6 +503,7 @@ async def cluster_of(
     workers: tuple[str, ...] = (),
     behave: Behave | None = None,
     ready: bool = True,
+    worker_slots: int = 2,
     **settings: Any,
 ) -> AsyncIterator[Cluster]:
     """Yield a cluster of voters (v1, v2, …) and workers, led by v1.
@@ -517,7 +517,7 @@ async def cluster_of(
     cluster.elect("v1")
     await cluster.until(lambda: cluster.remote.status_of("v1") == "up")
     for name in workers:
-        cluster.add_worker(name)
+        cluster.add_worker(name, slots=worker_slots)
     await cluster.admit(*(f"v{number}" for number in range(2, voters + 1)), *workers)
     serving = [asyncio.create_task(node.coordinator.serve()) for node in cluster.nodes.values()]
     try:

@@ -43,6 +43,7 @@ CLUSTER_COMMANDS = {
         "MemberDown",
         "PauseMember",
         "DrainMember",
+        "DrainMemberKeepingVote",
         "DrainMemberWithin",
         "RemoveMember",
     ),

@@ -87,7 +87,9 @@ async def moving(directory):
     async with contextlib.AsyncExitStack() as stack:
         clusters = []
         for name in ("source", "target"):
-            made = cluster_of(directory / name, PLANS, voters=2, workers=("w1",), behave=stay_running)
+            made = cluster_of(
+                directory / name, PLANS, voters=2, workers=("w1",), behave=stay_running, worker_slots=8
+            )
             clusters.append(cluster := await stack.enter_async_context(made))
             await dispatch_only_to(cluster, "w1")
             await cluster.coordinator.cluster.raise_level()

@@ -361,6 +361,8 @@ class _ExecutionWrites:
         for dead_letter in self._dead_letters:
             if (program.last_steps[dead_letter.segment], dead_letter.path) == (step, path):
                 return f"thaiyyal-node dead-letters resolve {letter_id(dead_letter.number)} --value JSON"
+        if x.status == "failed" and x.calls is not None and path and path[0] in self._reopened:
+            return f"thaiyyal-node executions skip {x.id} {shlex.quote(step)} --path {path[0]} --value JSON"
         if x.status == "failed" and not path and x.error is not None and x.error.node == step:
             index = program.plan.step_ids.index(step)
             if cannot_supply_result(program, program.segment_of(index), index, x.outputs) is None:

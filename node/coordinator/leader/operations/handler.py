@@ -33,6 +33,7 @@ from node.coordinator.operations import (
 )
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
+from node.coordinator.run.calls.rewind import failed_calls
 from node.coordinator.run.commands.interventions import as_intervention
 from node.coordinator.run.interventions.operation_rules import (
     cannot_skip,
@@ -219,13 +220,15 @@ class OperationHandler:
             raise Conflict(
                 f"the history of execution {id} is too long to continue (limit journal_max); fork it instead"
             )
-        step, value = -1, b""
+        step, value, path = -1, b"", tuple[int, ...]()
         if isinstance(operation, SkipOperation):
-            step, value = self._step_index(plan, operation.step), operation.value
-            self._check_failed(ended, plan, step, operation.path)
-            value = await self._replacements.prepare_replacement_result(ended, Program(plan), step, value)
+            step, value, path = self._step_index(plan, operation.step), operation.value, operation.path
+            self._check_failed(ended, plan, step, path)
+            value = await self._replacements.prepare_replacement_result(
+                ended, Program(plan), step, value, path
+            )
         program = Program(plan)
-        is_skipped = belongs_to(program, segment_of(program, step), ()) if step >= 0 else lambda _: False
+        is_skipped = belongs_to(program, segment_of(program, step), path) if step >= 0 else lambda _: False
         if problem := why_writes_would_repeat(
             self._replica.state, ended, program, lambda each: not is_skipped(each)
         ):
@@ -243,7 +246,7 @@ class OperationHandler:
                 or may_create_tokens(self._replica.state, self._authorizer, current_caller()),
             )
         )
-        revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by)
+        revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by, path)
         command = self._as_skip(revive, operation) if isinstance(operation, SkipOperation) else revive
         x = await self.propose_with_definition(command, ended, plan, len(record) + len(value))
         return self._executions.view(x)
@@ -253,6 +256,14 @@ class OperationHandler:
         program = Program(plan)
         segment = segment_of(program, step)
         name = plan.step_ids[step]
+        if x.calls is not None and self._replica.state.level >= LEVEL_0_24:
+            calls = [(x.calls.calls[number].step, number) for number in failed_calls(x.calls, program)]
+            if (name, *path) in calls:
+                return
+            choices = ", ".join([f"`{each} --path {number}`" for each, number in calls[:5]]) or "none"
+            raise Conflict(
+                f"only a call that has failed can be skipped; in execution {x.id}, that is {choices}"
+            )
         if path or program.scope_of[segment]:
             text = (
                 f"step {name} is inside a loop, which a retry runs again: skip the whole loop, or retry "

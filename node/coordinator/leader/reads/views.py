@@ -260,8 +260,10 @@ def step_views(
             state = found.setdefault((plan.step_ids.index(lost.step), lost.path), _StepDraft())
             value, error = result.outputs.get(lost.output, NIL), result.error
             state.late_result = LateResultView(
-                lost.arrived_at, value, None if error is None else error.message
+                lost.arrived_at, value, None if error is None else error.message, lost.is_used
             )
+            if lost.is_used and state.status == "completed":
+                state.error = None
             if state.status == "outcome_unknown" and not state.in_doubt:
                 state.status = "failed"
     order = sorted(found)

@@ -568,7 +568,8 @@ class RemoteWorkers:
         if remote.is_attached:
             if remote.is_suspended:
                 reason = (
-                    f"the worker was silent for {self._loop.time() - remote.heard_at:.0f} s"
+                    f"worker {peer} was silent for {self._loop.time() - remote.heard_at:.0f} s, and may still "
+                    "send the write and report its result"
                     if is_down
                     else reason
                 )

@@ -92,6 +92,19 @@ def reopened_by_retry(history: CallHistory, program: Program) -> list[int]:
     return [number for number in before.to_reopen if before.calls[number].cancelled_after == NEVER]
 
 
+def failed_calls(history: CallHistory, program: Program) -> list[int]:
+    """Return the numbers of the calls whose results a person can supply, so that a retry does not repeat them."""
+    point = retry_point(history)
+    failed = {each.call for each in history.events[point:] if each.kind == EventKind.FAILURE}
+    return [
+        number
+        for number in reopened_by_retry(history, program)
+        if point >= 0
+        and (number in failed or program.writes[program.call_segments[history.calls[number].step]])
+        and history.calls[number].has_started
+    ]
+
+
 def why_not_rewound(history: CallHistory, program: Program) -> str:
     """Return why a retry could repeat a write or lose a signal, or "" if it could not."""
     point = retry_point(history)

@@ -11,6 +11,7 @@ from typing import Any
 
 from node.coordinator.run.approvals.decisions import format_names
 from node.coordinator.run.approvals.initiators import record_initiator
+from node.coordinator.run.calls.events import add_event
 from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.interventions.operation_rules import (
     attribution_of,
@@ -48,6 +49,7 @@ from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.call_history import EventKind
 from node.coordinator.state.executions.deadletters import PAUSE
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
@@ -167,6 +169,9 @@ class Revive(Command, frozen=True, tag=34):
     step: int = -1
     value: bytes = b""
     claimed_by: str = ""
+    path: tuple[
+        int, ...
+    ] = ()  # the number of the call if `step` belongs to a function; from feature level 21
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -193,21 +198,28 @@ class Revive(Command, frozen=True, tag=34):
         record_initiator(t, x)
         remember_operation(x, self.key)
         if self.step >= 0:
-            segment = segment_of(program, self.step)
-            local = program.local[segment]
-            x.phases[local] = SegmentPhase.DONE
-            t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
-            t.retain_payloads(x, self.value)
-            x.outputs[self.step] = self.value
-            if state.level >= RESUMABLE_LOOPS_LEVEL:
-                discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
-            resolved_by_person(x, program, segment, ())
-            _record_skip(t, x, program, segment, (), self)
+            self._supply_result(t, x, program)
         if x.starter is not None and not any(x.phases):
             begin(t, x, program)  # it never started, so it must pass its trigger's admission
         else:
             begin_again(t, x, program)
         return x
+
+    def _supply_result(self, t: Transition, x: Execution, program: Program) -> None:
+        segment = segment_of(program, self.step)
+        if x.calls is not None and self.path:
+            t.retain_payloads(x, self.value)
+            # A retry reuses the results that have arrived since the failure.
+            add_event(t, x, x.calls, EventKind.RESULT, self.path[0], self.value)
+        else:
+            x.phases[program.local[segment]] = SegmentPhase.DONE
+            t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
+            t.retain_payloads(x, self.value)
+            x.outputs[self.step] = self.value
+            if t.state.level >= RESUMABLE_LOOPS_LEVEL:
+                discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
+        resolved_by_person(x, program, segment, self.path)
+        _record_skip(t, x, program, segment, self.path, self)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("retryExecution", self.id)

@@ -45,6 +45,7 @@ def accept_late_result(
     attempt = scope.attempts.get(segment) if scope is not None else None
     if error is not None and (write.is_resent or may_have_taken_effect(error, write.step)):
         return
+    write.is_used = True
     output = None if error is not None else write.result.outputs.get(write.output)
     if x.saga is not None and not x.status:
         resolve_write(t, x, place, output)

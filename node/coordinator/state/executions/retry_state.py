@@ -47,6 +47,7 @@ class LostWrite(Struct, array_like=True):
     is_resent: bool  # an earlier attempt was in doubt already
     arrived_at: float = 0.0  # 0: its outcome has not arrived
     result: SegmentResult | None = None
+    is_used: bool = False  # its outcome has ended the doubt
     is_unencrypted: bool = False  # the record was encrypted first, so the result must not be stored
 
     def values(self) -> Iterator[bytes]:

@@ -24,7 +24,7 @@ def normalize_text(raw: Any, path: str, chars_max: int) -> str:
     Raises `WhenInvalid` if the value is not a string, is empty or is too long.
     """
     if not isinstance(raw, str):
-        raise WhenInvalid(path, f"must be a quoted string, not {str(raw)[:40]}")
+        raise WhenInvalid(path, f"must be a quoted string, not {'null' if raw is None else str(raw)[:40]}")
     text: str = raw
     if len(text) > chars_max:
         raise WhenInvalid(path, f"has {len(text)} characters, but the limit is {chars_max}")

@@ -362,3 +362,17 @@ async def test_writes_that_were_fast_until_now_do_not_stay_queued_at_a_worker(tm
         worker.agent.set_pool(pool, None, lambda: Occupancy(queued=list(pool.frames)[2:]))
         await asyncio.sleep(3)
         assert len(pool.frames) == 2
+
+
+@pytest.mark.parametrize("is_resent", [False, True])
+@virtual
+async def test_a_late_success_after_a_resend_is_marked_as_unused(tmp_path, is_resent):
+    async with running(tmp_path, "write") as (cluster, id):
+        cut_off(cluster)
+        await cluster.ended(id)
+        finish_all(cluster)
+        if is_resent:
+            await cluster.coordinator.operations.execute(id, RetryOperation())
+        cluster.connect("w1")
+        await asyncio.sleep(2)
+        assert (await step_of(cluster, id)).late_result.used is not is_resent

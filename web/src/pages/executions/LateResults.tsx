@@ -26,12 +26,17 @@ export function LateResults({
   if (!found.length) return null
   return (
     <Collapsible title="Late result" open>
-      {found.slice(0, ITERATIONS_MAX).map(({ key, at, result, error }) => (
+      {found.slice(0, ITERATIONS_MAX).map(({ key, at, result, error, used }) => (
         <div key={key}>
           <p className="hint">
             At <time title={formatUtcTime(at)}>{formatTime(at)}</time>, the lost worker reported on {key}:{" "}
             {error ?? "it succeeded."}
           </p>
+          {error === null && !used && (
+            <p className="hint">
+              It was not used. If the write was sent again, it may have taken effect twice.
+            </p>
+          )}
           {error === null && <JsonView value={result} name={`late result of ${key}`} />}
         </div>
       ))}
