@@ -32,7 +32,7 @@ class Stalls(Payments):
         return workflow
 
     async def _attend_to(self, run: Run, number: int, order: Order, rng: random.Random) -> None:
-        """Only notice the end of an order, so that the customers place another."""
+        """Detect only the end of an order, so that the customers place another."""
         if (await self._read(run, order, rng.choice(run.nodes))).has_ended:
             self._open.pop(order.key, None)
 

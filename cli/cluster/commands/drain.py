@@ -100,8 +100,13 @@ def command(
     else:
         note(f"{member.id} at {member.address} is draining: {_running(member)}; to cancel: "
              f"thaiyyal-node cluster drain {member.id} --off")  # fmt: skip
-    if not as_json and not off and is_regional_voter(member):
+    if not as_json and not off and _has_useful_detail(member):
         note(one_line(member.detail))
+
+
+def _has_useful_detail(member: Member) -> bool:
+    """Return whether `detail` says what the drain means for the regions, or why the cluster still needs the voter."""
+    return is_regional_voter(member) or "do not stop it yet" in member.detail
 
 
 def _running(member: Member) -> str:
@@ -128,7 +133,7 @@ async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Mem
         if state != reported:
             note(f"{member.id}: {_running(member)}, {vote_text(member)}")
             reported = state
-        if is_regional_voter(member) and member.detail != detail:
+        if _has_useful_detail(member) and member.detail != detail:
             detail = member.detail
             note(one_line(detail))
         if time.monotonic() >= deadline:

@@ -684,7 +684,7 @@ def _describe_voter(
     if silent < settings.replace_after_s:
         left = settings.replace_after_s - silent
         since = f"has been down for {silent:.0f} s" if silent >= 1 else "has just gone down"
-        return f"the voter {seat.id} {since}: restart it, or another node will replace it in {left:.0f} s"
+        return f"the voter {seat.id} {since}: restart it, or a standby node can replace it in {left:.0f} s"
     return f"the voter {seat.id} is lost; it will be replaced as soon as another node is ready to vote"
 
 

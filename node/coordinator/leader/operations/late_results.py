@@ -47,7 +47,7 @@ class LateResults:
         self._executions = executions
         self._operations = operations
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
-        """By execution. Each result replaces the whole record of an ended one."""
+        """The lock of each execution. A late result replaces the whole record of an ended one."""
 
     async def may_continue(self, keys: Sequence[AttemptKey]) -> set[AttemptKey]:
         """See `LateOutcomes`."""

@@ -100,7 +100,8 @@ def _disk_problems(report: HealthReport) -> Iterator[MemberProblem]:
 def _failure_problem(failure: ComponentFailure) -> MemberProblem:
     if not failure.service:
         advice = "That node's log has the full error and the steps that repair it."
-        text = f"the partition {failure.partition} has stopped: {failure.error}"
+        stopped = f"partition {failure.partition} has stopped"
+        text = failure.error if failure.error.startswith(stopped) else f"the {stopped}: {failure.error}"
         return MemberProblem("partition", "fail", text, advice)
     advice = (
         "The service restarts automatically. Search that node's log for node.service_failed, and report it."

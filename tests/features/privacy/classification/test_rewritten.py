@@ -103,6 +103,6 @@ def test_the_later_of_an_amendment_and_a_reencryption_wins(store):
     flush(store, b"amended", amended_at=20.0)
     flush(store, b"sealed", 10.0)
     assert records(store) == [b"amended"]
-    flush(store, b"sealed twice", 30.0)
+    flush(store, b"encrypted again", 30.0)
     flush(store, b"amended", amended_at=20.0)
-    assert records(store) == [b"sealed twice"]
+    assert records(store) == [b"encrypted again"]
