@@ -140,9 +140,9 @@ def applied_twice() -> None:
         return
     original = Replica._apply
 
-    def apply(self: Any, batch: Any) -> Any:
-        original(self, batch)
-        return original(self, batch)
+    def apply(self: Any, *arguments: Any) -> Any:
+        original(self, *arguments)
+        return original(self, *arguments)
 
     _patch(Replica, "_apply", apply)
 

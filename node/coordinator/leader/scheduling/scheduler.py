@@ -67,6 +67,7 @@ from node.coordinator.leader.scheduling.worker_selection import (
     WorkerSelector,
     with_recorded_python,
 )
+from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import AttemptKey, Stage
@@ -326,6 +327,8 @@ class Scheduler:
         if entry is None:
             return None
         ready = entry.ready
+        if ready is not None and is_unrepeatable(ready.program, ready.attempt):
+            self.on_withdrawn()  # It may have held back the attempts behind it.
         self._remove(entry)
         entry.lane.compact(entry)
         return ready

@@ -243,6 +243,13 @@ def check(waits):
     assert set(waits.assignments.charged) <= set(out)
 
 
+def is_prefetch_held_back(waits):
+    """Return whether a write waits while all slots are taken. Tasks behind it are then not prefetched."""
+    has_write = any(waits.waiting(key).program.writes[0] for key in waits.waiting_keys())
+    workers = [each for each in waits.workers.values() if each.free > 0]
+    return has_write and all(len(each.in_slots) >= each.slots for each in workers)
+
+
 @pytest.mark.parametrize("seed", [*range(100 if os.environ.get("THAIYYAL_SOAK") else 2), 236, 251, 256])
 def test_random_operations_leak_nothing_and_leave_no_runnable_task_waiting(tmp_path, seed):
     rng, tenants, ids = random.Random(seed), ("a", "b", "c"), []
@@ -289,7 +296,8 @@ def test_random_operations_leak_nothing_and_leave_no_runnable_task_waiting(tmp_p
                 check(waits)
                 now, at = leader.cluster_time, asyncio.get_running_loop().time()
                 if all(at - run.ended > 0.11 for run in cluster.runs[-1:]):
-                    assert waits.assign_sized(now, at=at) == waits.assign(now, at=at) == ([], [])
+                    assert waits.assign_sized(now, at=at) == ([], [])
+                    assert is_prefetch_held_back(waits) or waits.assign(now, at=at) == ([], [])
         cluster.add("last", size(8, 16, gpu=2), slots=4)
         if leader.state.paused_queues:
             await propose(c.PauseQueue("other", False, "", ""))
