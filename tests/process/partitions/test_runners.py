@@ -31,7 +31,7 @@ def file_errors(served):
     assert any(name.startswith("partitions/eu.") for name in files)
     steps = [
         {"id": "big", "type": "expression", "data": {"expression": "inputs.big"}},
-        {"id": "read", "type": "pry", "data": {"data_dir": str(root), "files": files}},
+        {"id": "read", "type": "pry", "data": {"node": served.pid, "data_dir": str(root), "files": files}},
     ]
     workflow = {"language": 2, "nodes": steps, "edges": [{"source": "big", "target": "read"}]}
     body = {"workflow": workflow, "inputs": {"big": BIG}, "wait_s": 25}

@@ -13,7 +13,6 @@ from tests.sim.coordinator import payment_world
 from tests.sim.coordinator.saga_world import SagaWorld
 from tests.sim.coordinator.stall_world import simulate
 
-SEEDS_PER_TEST = 20
 MUTANTS = {
     "exceeds the concurrency limit": (dispatcher, "may_outlast_grace", lambda *_: True),
     "took effect twice": (dispatcher, "late_success", lambda *_: None),
@@ -21,10 +20,9 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize("block", range(5))
-def test_every_guarantee_holds_through_stalls(block):
+def test_every_guarantee_holds_through_stalls():
     totals = Counter()
-    for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
+    for seed in range(100):
         print(f"seed {seed}")
         totals += simulate(seed).totals()
     assert totals["late_results"]

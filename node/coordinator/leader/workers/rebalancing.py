@@ -27,7 +27,8 @@ def apply_occupancy(leader: Leader, worker: Worker, occupancy: Occupancy | None,
             heartbeats.extend_for_wait(key, now)
         else:
             heartbeats.record(key, None, now, leader.cluster_time)
-    if occupancy.extra > before.extra:
+    has_room = occupancy.extra > before.extra or occupancy.extra_sync > before.extra_sync
+    if has_room or (before.queued and not occupancy.queued):
         leader.dispatcher.schedule()
     if occupancy.queued:
         _recall_queued(leader, worker, now)

@@ -376,3 +376,16 @@ async def test_a_late_success_after_a_resend_is_marked_as_unused(tmp_path, is_re
         cluster.connect("w1")
         await asyncio.sleep(2)
         assert (await step_of(cluster, id)).late_result.used is not is_resent
+
+
+@virtual
+async def test_a_held_back_write_is_sent_when_the_worker_has_no_queue_any_more(tmp_path):
+    async with running(tmp_path) as (cluster,):
+        worker, queued = cluster.workers["w1"], [("ended", 0, (), 1)]
+        worker.agent.set_pool(worker.pool, None, lambda: Occupancy(queued=list(queued)))
+        await asyncio.sleep(2)
+        id = await cluster.start("write")
+        await asyncio.sleep(2)
+        assert cluster.where(id) == []
+        queued.clear()
+        await cluster.until(lambda: cluster.where(id), 2)
