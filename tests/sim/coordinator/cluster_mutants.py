@@ -150,7 +150,7 @@ def running_tasks_are_not_adopted() -> Patches:
 # ---- sessions and leases
 
 
-@mutant(first=15)
+@mutant(first=63)
 def tasks_of_an_earlier_epoch_are_taken() -> Patches:
     """A worker runs a delayed task, although it has since reported that it does not have that task."""
     real = WorkerAgent._accept_tasks
