@@ -31,6 +31,7 @@ from tests.unit.coordinator.plans import Seg, done, make_plan, stopped
 
 LIMIT = 2
 GRACE_S = 20.0
+HALF_WRITES_S = [0.05, 1.0, 4.0, 15.0]
 _NOT_TAKEN = AttemptLoss("not_taken", "it was given back", False, False)
 
 
@@ -117,7 +118,7 @@ class SlowPool(FakePool):
         if frame.effect == "write" and self.loop.time() >= start_by:
             return self.finish(key, _NOT_TAKEN)
         self.unbegun.discard(key)
-        half_s = world.rng.choice([0.05, 1.0, 4.0, 15.0]) if frame.effect == "write" else 0.1
+        half_s = world.rng.choice(HALF_WRITES_S) if frame.effect == "write" else 0.1
 
         def take_effect():
             if frame.effect == "write":

@@ -9,7 +9,7 @@ import pytest
 
 from node.coordinator.leader.scheduling import dispatcher
 from node.coordinator.leader.workers.sessions import SessionTable
-from tests.sim.coordinator import payment_world
+from tests.sim.coordinator import payment_world, stall_world
 from tests.sim.coordinator.saga_world import SagaWorld
 from tests.sim.coordinator.stall_world import simulate
 
@@ -20,9 +20,10 @@ MUTANTS = {
 }
 
 
-def test_every_guarantee_holds_through_stalls():
+@pytest.mark.parametrize("block", range(2))
+def test_every_guarantee_holds_through_stalls(block):
     totals = Counter()
-    for seed in range(100):
+    for seed in (range(20), range(20, 100))[block]:
         print(f"seed {seed}")
         totals += simulate(seed).totals()
     assert totals["late_results"]
@@ -37,6 +38,9 @@ def test_late_results_repeat_and_forget_no_write_in_loops_children_and_sagas(kin
 
 @pytest.mark.parametrize("verdict", MUTANTS)
 def test_the_simulation_finds_a_missing_rule(monkeypatch, verdict):
+    if "concurrency" in verdict:  # Few writes of the usual mix outlast the grace period.
+        monkeypatch.setattr(stall_world, "HALF_WRITES_S", [1.0, 40.0])
+        list(map(simulate, range(60)))
     monkeypatch.setattr(*MUTANTS[verdict])
     with pytest.raises(AssertionError, match=verdict):
         list(map(simulate, range(500)))
