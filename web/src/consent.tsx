@@ -1,22 +1,22 @@
 /** Requests that the node refuses without explicit consent, for example because they could repeat a write. */
 
-import { useEffect, useState } from "react"
 import { post, Problem } from "./api"
-import { Dialog, renderInlineCode } from "./components/basics"
+import { renderInlineCode } from "./components/basics"
+import { askToConfirm } from "./components/Confirmation"
 import { sentence } from "./format"
-
-interface Prompt {
-  id: number
-  reasons: string[]
-  resolve: (isGiven: boolean) => void
-}
-
-let show = (prompt: Prompt) => prompt.resolve(false)
-let lastPromptId = 0
 
 /** Show the node's reasons in a dialog, and return whether the user agrees. */
 export const askConsent = (reasons: string[]) =>
-  new Promise<boolean>((resolve) => show({ id: ++lastPromptId, reasons, resolve }))
+  askToConfirm({
+    title: "Confirm this action",
+    button: "Continue anyway",
+    wide: true,
+    children: reasons.map((reason, index) => (
+      <p key={index} className="note wait">
+        {renderInlineCode(sentence(reason))}
+      </p>
+    )),
+  })
 
 /** Return the request field that gives the missing consent, or undefined for any other error. */
 export const consentField = (error: unknown) =>
@@ -37,32 +37,4 @@ export async function withConsent<T>(body: object, send: (body: object) => Promi
 
 export function postWithConsent<T = unknown>(path: string, body: object = {}): Promise<T> {
   return withConsent(body, (sent) => post<T>(path, sent))
-}
-
-/** Shows the prompts of `askConsent`, one at a time. The first button cancels, so Enter never gives consent. */
-export function ConsentDialog() {
-  const [[prompt], setPrompts] = useState<Prompt[]>([])
-  useEffect(() => {
-    show = (added) => setPrompts((before) => [...before, added])
-  }, [])
-  if (!prompt) return null
-  const decide = (isGiven: boolean) => {
-    prompt.resolve(isGiven)
-    setPrompts((before) => before.filter((each) => each !== prompt))
-  }
-  return (
-    <Dialog key={prompt.id} title="Confirm this action" onClose={() => decide(false)} wide>
-      {prompt.reasons.map((reason, index) => (
-        <p key={index} className="note wait">
-          {renderInlineCode(sentence(reason))}
-        </p>
-      ))}
-      <footer>
-        <button onClick={() => decide(false)}>Cancel</button>
-        <button className="danger" onClick={() => decide(true)}>
-          Continue anyway
-        </button>
-      </footer>
-    </Dialog>
-  )
 }

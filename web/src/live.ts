@@ -1,4 +1,4 @@
-/** Live queries: every query on the screen is refetched when the cluster's state changes. */
+/** Live queries: every query on the screen is refetched after each action, and when the cluster's state changes. */
 
 import { useCallback, useEffect, useRef, useState } from "react"
 import { events, get, Problem } from "./api"
@@ -32,6 +32,14 @@ async function followChanges(signal: AbortSignal) {
 /** Refetch every live query on the screen. */
 export const refetchAll = () => {
   for (const listener of [...listeners]) listener()
+}
+
+const pollers = new Set<Listener>()
+
+/** Refetch the live and the polled queries. `Form` and `runWithToast` call this, so pages need not. */
+export function refetchAfterAction() {
+  refetchAll()
+  for (const poller of [...pollers]) poller()
 }
 
 function updateSubscription() {
@@ -68,6 +76,7 @@ export interface Query<T> {
 /**
  * Fetch `path` with the function `by`, and keep the result up to date. A null path fetches nothing.
  *
+ * Pass `live: false` only for a value that cannot change, a snapshot that the user edits, or with `usePolling`.
  * At most one request is in flight, and requests are at least `gap_ms` apart.
  */
 export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by = get } = {}): Query<T> {
@@ -119,12 +128,16 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by
   return { data: current.data, error: current.error, reload }
 }
 
-/** Call `reload` periodically while the page is visible, for data that changes without a change event. */
+/** Call `reload` after each action, and periodically while the page is visible, for data that has no change event. */
 export function usePolling(reload: () => void, every_ms: number, isEnabled = true) {
   useEffect(() => {
     if (!isEnabled) return
     const timer = setInterval(() => document.hidden || reload(), every_ms)
-    return () => clearInterval(timer)
+    pollers.add(reload)
+    return () => {
+      clearInterval(timer)
+      pollers.delete(reload)
+    }
   }, [reload, every_ms, isEnabled])
 }
 

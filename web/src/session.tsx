@@ -11,7 +11,9 @@ import {
   useState,
 } from "react"
 import { fetchUnauthenticated, get, ownerOfToken, Problem, session, extractToken } from "./api"
+import { askToConfirm } from "./components/Confirmation"
 import { countUnsentDrafts } from "./drafts/localDraftStore"
+import { pluralize } from "./format"
 import icon from "./icon.svg"
 import { refetchAll, useQuery } from "./live"
 import { redirectLoginResult, goToIssuer, describeProblem } from "./login"
@@ -187,10 +189,13 @@ export function SessionGate({ children }: { children: ReactNode }) {
         </div>
       ))
     )
-  const leave = () => {
+  const leave = async () => {
     const unsent = countUnsentDrafts()
-    const confirmation = `Logging out deletes draft changes that exist only in this browser (drafts: ${unsent}). Log out?`
-    if (!unsent || window.confirm(confirmation)) logOut({ discardsDrafts: true })
+    const children = (
+      <p>Logging out deletes the changes to {pluralize(unsent, "draft")} that exist only in this browser.</p>
+    )
+    if (!unsent || (await askToConfirm({ title: "Log out?", button: "Log out", children })))
+      logOut({ discardsDrafts: true })
   }
   return (
     <SessionProvider who={who} leave={leave}>

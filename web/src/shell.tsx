@@ -3,7 +3,7 @@
 import { LogOut, Moon, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
 import { session, checkTenantAccess } from "./api"
-import { ConsentDialog } from "./consent"
+import { Confirmations } from "./components/Confirmation"
 import { redirectLoginResult } from "./login"
 import { Dialog, Toasts, showToast } from "./components/basics"
 import { Form } from "./components/Form"
@@ -181,7 +181,7 @@ export function Shell({ children }: { children: ReactNode }) {
         {children}
       </main>
       {isPaletteOpen && <Palette onClose={() => setPalette(false)} />}
-      <ConsentDialog />
+      <Confirmations />
       <Toasts />
     </div>
   )

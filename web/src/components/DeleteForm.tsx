@@ -3,6 +3,7 @@
 import { type ReactNode, useState } from "react"
 import { type Problem, send } from "../api"
 import { sentence } from "../format"
+import { DecisionButton } from "./Confirmation"
 import { CheckField } from "./fields/SimpleFields"
 import { Form } from "./Form"
 
@@ -56,7 +57,7 @@ export function DeleteForm({
             Cancel
           </button>
         )}
-        <button className="danger">{button}</button>
+        <DecisionButton className="danger">{button}</DecisionButton>
       </footer>
     </Form>
   )

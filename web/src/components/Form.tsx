@@ -2,6 +2,7 @@
 
 import { type ReactNode, useEffect, useRef, useState } from "react"
 import { newIdempotencyKey, type Problem, ApprovalRequired } from "../api"
+import { refetchAfterAction } from "../live"
 import { ProblemNote, showToast } from "./basics"
 
 /**
@@ -53,6 +54,7 @@ export function Form({ work, onDone, children }: FormProps) {
     } catch (error) {
       setProblem(error as Problem)
     }
+    refetchAfterAction()
     isSubmitting.current = false
     setBusy(false)
   }

@@ -5,6 +5,7 @@ import { type ReactNode, useEffect, useRef, useState } from "react"
 import { createPortal } from "react-dom"
 import { onFreshLogin, type Problem, ApprovalRequired } from "../api"
 import { count, shortId, words } from "../format"
+import { refetchAfterAction } from "../live"
 import { goToIssuer, describeProblem } from "../login"
 import { href } from "../route"
 import { renderInlineCode } from "./inlineCode"
@@ -83,16 +84,14 @@ export function ProblemNote({ problem }: { problem: Problem | undefined }) {
   const others = (problem.places ?? []).filter(({ message }) => !problem.message.includes(message))
   return (
     <div className="note bad" role="alert">
-      <strong>
-        {problem.status === 403 ? renderInlineCode(problem.message.replace(/\.?$/, ".")) : problem.message}
-      </strong>{" "}
+      <strong>{renderInlineCode(problem.message.replace(/(?<![.?!])$/, "."))}</strong>{" "}
       {renderInlineCode(problem.advice ?? "")}
       {others.length > 0 && (
         <ul>
           {others.slice(0, 20).map(({ path, message }) => (
             <li key={path + message}>
               {message.includes(path) ? "" : `${path}: `}
-              {message}
+              {renderInlineCode(message)}
             </li>
           ))}
         </ul>
@@ -334,6 +333,8 @@ export async function runWithToast(done: string, work: () => Promise<unknown>): 
     const problem = error as Problem
     showToast(problem.advice ? describeProblem(problem) : problem.message, { bad: true, problem })
     return false
+  } finally {
+    refetchAfterAction() // Also after an error, which often means that the page is out of date.
   }
 }
 
