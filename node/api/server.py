@@ -115,7 +115,9 @@ class ChangeRequestHandler(Protocol):
 
 _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASCII)
 """The request IDs that a client may choose. `rq-N` is reserved, because it marks an approved call in the audit log."""
-_KEY_IN_QUERY: Final = re.compile(r"([?&](?:business_key=|execution=[^&]*?(?:/|%2[Ff])))[^&]*")
+_KEY_IN_QUERY: Final = re.compile(
+    r"([?&](?:(?:business_key|lookup|text)=|execution=[^&]*?(?:/|%2[Ff])))[^&]*"
+)
 
 
 class ApiServer:

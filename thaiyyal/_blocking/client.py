@@ -278,6 +278,7 @@ class SyncClient(BlockingClient):
         workflow: str | None = None,
         tag: tuple[str, str] | None = None,
         business_key: str | None = None,
+        lookup: str | None = None,
         text: str | None = None,
         since: str | None = None,
         until: str | None = None,
@@ -287,8 +288,9 @@ class SyncClient(BlockingClient):
     ) -> Page:
         """Return a page of executions, newest first.
 
-        `text` matches part of the id, workflow, tags or error. `since` and `until` are RFC 3339 bounds on the creation
-        time. With these filters, a page can be empty and still have a cursor.
+        `lookup` is a business key, given as `KEY` or `WORKFLOW/KEY`. `text` matches part of the id, workflow, business
+        key, tags or error. `since` and `until` are RFC 3339 bounds on the creation time. With the last three filters,
+        a page can be empty and still have a cursor.
         """
         return self._wait(
             self._calls.list(
@@ -296,6 +298,7 @@ class SyncClient(BlockingClient):
                 workflow=workflow,
                 tag=tag,
                 business_key=business_key,
+                lookup=lookup,
                 text=text,
                 since=since,
                 until=until,

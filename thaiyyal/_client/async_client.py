@@ -345,6 +345,7 @@ class Client:
         workflow: str | None = None,
         tag: tuple[str, str] | None = None,
         business_key: str | None = None,
+        lookup: str | None = None,
         text: str | None = None,
         since: str | None = None,
         until: str | None = None,
@@ -353,12 +354,14 @@ class Client:
     ) -> Page:
         """Return a page of executions, newest first.
 
-        `text` matches part of the id, workflow, tags or error. `since` and `until` are RFC 3339 bounds on the creation
-        time. With these filters, a page can be empty and still have a cursor.
+        `lookup` is a business key, given as `KEY` or `WORKFLOW/KEY`. `text` matches part of the id, workflow, business
+        key, tags or error. `since` and `until` are RFC 3339 bounds on the creation time. With the last three filters,
+        a page can be empty and still have a cursor.
         """
         query = {"limit": str(limit)}
         named = (("status", status), ("workflow", workflow), ("text", text), ("cursor", cursor))
-        for name, value in (*named, ("since", since), ("until", until), ("business_key", business_key)):
+        by_key = (("business_key", business_key), ("lookup", lookup))
+        for name, value in (*named, *by_key, ("since", since), ("until", until)):
             if value is not None:
                 query[name] = value
         if tag is not None:

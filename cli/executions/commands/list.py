@@ -32,6 +32,7 @@ PARENT = "executions"
 @click.option("--workflow", metavar="ID", help="Filter by workflow.")
 @click.option("--tag", metavar="NAME=VALUE", help="Filter by tag.")
 @click.option("--business-key", metavar="KEY", help="Filter by business key.")
+@click.option("--lookup", metavar="TEXT", help="Filter by KEY or WORKFLOW/KEY, like the console's search.")
 @click.option(
     "--limit", type=click.IntRange(1, 500), default=20, show_default=True, help="Maximum number of results."
 )
@@ -45,6 +46,7 @@ def command(
     workflow: str | None,
     tag: str | None,
     business_key: str | None,
+    lookup: str | None,
     limit: int,
     cursor: str | None,
     addresses: list[str],
@@ -59,7 +61,13 @@ def command(
     page = call_node(
         addresses,
         lambda client: client.list(
-            status=status, workflow=workflow, tag=pair, business_key=business_key, limit=limit, cursor=cursor
+            status=status,
+            workflow=workflow,
+            tag=pair,
+            business_key=business_key,
+            lookup=lookup,
+            limit=limit,
+            cursor=cursor,
         ),
     )
     note_next_page(page.cursor)
@@ -71,13 +79,14 @@ def command(
             "no executions"
             + (
                 " match"
-                if status or workflow or tag or business_key or cursor
+                if status or workflow or tag or business_key or lookup or cursor
                 else " yet; start one with: thaiyyal-node run WORKFLOW.json"
             )
         )
         return
+    has_keys = any(item.business_key for item in page.executions)
     print_table(
-        ("ID", "STATUS", "STEPS", "STARTED", "DURATION", "WORKFLOW", "ERROR"),
+        ("ID", "STATUS", "STEPS", "STARTED", "DURATION", "WORKFLOW", *["BUSINESS KEY"] * has_keys, "ERROR"),
         [
             (
                 item.id,
@@ -86,6 +95,7 @@ def command(
                 age_text(item.created_at),
                 execution_duration_text(item),
                 item.workflow_id,
+                *[item.business_key or ""] * has_keys,
                 item.error_message or "",
             )
             for item in page.executions

@@ -53,8 +53,8 @@ class GetTenantHome(Query[TenantHome | None], frozen=True):
 class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
     """Lists executions, newest first.
 
-    `text` matches part of the id, workflow, tags or error, ignoring case. `since` and `until` bound the creation time.
-    A page can be short or empty and still have a cursor.
+    `text` matches part of the id, workflow, business key, tags or error, ignoring case. `since` and `until` bound the
+    creation time. A page can be short or empty and still have a cursor.
     """
 
     method = "engine.list"

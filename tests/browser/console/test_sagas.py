@@ -109,7 +109,7 @@ def test_a_delayed_execution_is_started_and_found_by_its_business_key(
     expect(fact(page, "Starts")).to_be_visible()
     page.goto("/#/executions?text=invoice/2027/17")
     rows = page.get_by_role("row").filter(has_text="invoice")
-    expect(rows).to_contain_text(["invoice / 2027/17"])
+    expect(rows).to_contain_text(["2027/17"])
     expect(rows).to_have_count(1)
     page.keyboard.press("Control+k")
     page.get_by_role("combobox", name="Go to").fill("invoice/2027/17")

@@ -401,7 +401,7 @@ class ExecutionReader:
             return False
         if criteria.text is not None:
             error = x.error.message if x.error is not None else ""
-            words = "\n".join((x.id, x.workflow_id, error, *x.tags, *x.tags.values()))
+            words = "\n".join((x.id, x.workflow_id, x.business_key, error, *x.tags, *x.tags.values()))
             if criteria.text.lower() not in words.lower():
                 return False
         return criteria.status is None or status_of(x, self.is_running) == criteria.status

@@ -85,7 +85,10 @@ INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used
 
 
 class HistoryFilter(NamedTuple):
-    """A filter for listing executions. None matches all. `text` is a substring of the id, workflow, error or tags."""
+    """A filter for listing executions. None matches all.
+
+    `text` is a substring of the id, workflow, business key, error or tags.
+    """
 
     status: str | None = None
     workflow_id: str | None = None
@@ -713,9 +716,14 @@ class HistoryReader:
         """
         if (filters.text, filters.since, filters.until, filters.is_visible) == (None, None, None, None):
             return 0, True
+        keys = [tag_text(BUSINESS_KEY_TAG, key) for key in filters.business_keys]
+        source, number, condition = "executions", "number", "TRUE"
+        if keys:  # Only the executions that have the key are scanned.
+            source, number, condition = _TAGGED, "tags.number", f"tags.tag IN ({', '.join('?' * len(keys))})"
         row = self._connection.execute(
-            "SELECT number, created_at FROM executions WHERE number < ? ORDER BY number DESC LIMIT 1 OFFSET ?",
-            (below, SEARCHED_ROWS_MAX),
+            f"SELECT {number}, created_at FROM {source} WHERE {condition} AND {number} < ? "  # noqa: S608 - our own names
+            f"ORDER BY {number} DESC LIMIT 1 OFFSET ?",
+            (*keys, below, SEARCHED_ROWS_MAX),
         ).fetchone()
         if row is None:
             return 0, True

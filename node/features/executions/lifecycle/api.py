@@ -48,6 +48,7 @@ from node.coordinator.interface.views import (
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.execution_duration import duration_s
 from node.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
+from node.features.executions.lifecycle.lookup import with_lookup
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
@@ -294,7 +295,13 @@ async def list_executions(
         Doc("Filter by a tag, given as name:value."),
     ] = None,
     business_key: Annotated[str | None, Doc("Filter by business key.")] = None,
-    text: Annotated[str | None, Doc("Filter by a substring of the id, workflow, tags or error.")] = None,
+    lookup: Annotated[
+        str | None,
+        Doc("Filter by business key, given as KEY or WORKFLOW/KEY. Spaces around the slash are ignored."),
+    ] = None,
+    text: Annotated[
+        str | None, Doc("Filter by a substring of the id, workflow, business key, tags or error.")
+    ] = None,
     since: Annotated[
         float | None,
         Parse(partial(parse_time_parameter, "since"), TimeText),
@@ -312,7 +319,9 @@ async def list_executions(
 ) -> Response[ExecutionPage]:
     """List executions, newest first."""
     stale = consistency == "stale"
-    if business_key:
+    if business_key and lookup:
+        raise invalid_query("lookup", "cannot be combined with `business_key`")
+    if business_key or lookup:
         call.check_level(LEVEL_0_23, "business keys")
     list_query = ListExecutions(
         business_key=business_key or "",
@@ -325,6 +334,8 @@ async def list_executions(
         limit=limit,
         cursor=cursor,
     )
+    if lookup:
+        list_query = await with_lookup(call, list_query, lookup, stale=stale)
     page = await call.call_leader(list_query, stale=stale)
     items = [ListedExecution.of(item, with_cursor=cursors) for item in page.items]
     return Response(Page(items, page.cursor), headers=stale_read_headers(call.node, stale))

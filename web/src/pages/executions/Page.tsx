@@ -27,17 +27,17 @@ import {
 } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
-import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
+import { ShowButton, RevealScope } from "../../masks/RevealScope"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
 import { Empty, ExecutionId, ProblemNote, showToast, StatusMark } from "../../components/basics"
 import { FilterField } from "../../components/fields/FilterField"
-import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
 import { ExampleList } from "../editor/steps/ExampleList"
 import { ExecutionPage } from "./Execution"
 import { saveFilter, savedFilters } from "./savedFilters"
+import { useExecutionRows } from "./useExecutionRows"
 import "./page.css"
 
 export const page: Page = {
@@ -72,21 +72,7 @@ const TIMES = {
   "24h": [86_400, "Last 24 hours"],
   "7d": [604_800, "Last 7 days"],
 } as const
-const EXECUTIONS = listOf<ExecutionSummary>("executions")
 const isTime = (name: string | null): name is keyof typeof TIMES => !!name && name in TIMES
-
-/** Convert a search for `WORKFLOW/KEY` to a filter by business key, if an execution has that key. */
-function useKeyFilter(filter: string): string {
-  const byKey = new URLSearchParams(filter)
-  const [, workflow, key] = /^([\w.-]+)\/(.+)$/.exec(byKey.get("text") ?? "") ?? []
-  byKey.delete("text")
-  byKey.set("workflow", workflow)
-  byKey.set("business_key", key)
-  const { data } = useQuery<{ executions: ExecutionSummary[] }>(
-    key ? `/v1/executions?${byKey}&limit=1` : null,
-  )
-  return key && data?.executions.length ? byKey.toString() : filter
-}
 
 function ExecutionsPage() {
   const { query } = useRoute()
@@ -95,14 +81,9 @@ function ExecutionsPage() {
     for (const field of FIELDS) if (query.get(field)) known.set(field, query.get(field)!)
     return known.toString()
   }, [query])
-  const filter = useKeyFilter(text)
   const time = query.get("time")
   const age_s = isTime(time) ? TIMES[time][0] : undefined
-  const { rows, isLoading, hasMore, error, onView } = useRows(
-    (filter && `/v1/executions?${filter}`) || "/v1/executions",
-    EXECUTIONS,
-    { age_s, by: useReader().get },
-  )
+  const { rows, isLoading, hasMore, error, onView } = useExecutionRows(text, age_s)
   const isFiltered = !!text || !!age_s
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set())
   const lastSelected = useRef<string>(undefined)
@@ -136,7 +117,12 @@ function ExecutionsPage() {
         </div>
       </header>
       <div className="filters">
-        <FilterField name="text" value={query.get("text")} hint="ID, error or tag" onSet={set} />
+        <FilterField
+          name="text"
+          value={query.get("text")}
+          hint="Find business key, ID, error or tag"
+          onSet={set}
+        />
         <FilterField name="workflow" value={query.get("workflow")} hint="Workflow ID" onSet={set} />
         <FilterField name="tag" value={query.get("tag")} hint="tag:value" onSet={set} />
         <select
@@ -210,6 +196,7 @@ function ExecutionsPage() {
               </span>
               <span role="columnheader">Status</span>
               <span role="columnheader">Workflow</span>
+              <span role="columnheader">Business key</span>
               <span role="columnheader">Execution</span>
               <span role="columnheader">Steps</span>
               <span role="columnheader">Started</span>
@@ -232,12 +219,9 @@ function ExecutionsPage() {
               </span>
               <span role="gridcell" className="strong">
                 {row.workflow_id || <em>unnamed</em>}
-                {row.business_key && (
-                  <small title="Business key">
-                    {" / "}
-                    <Masked text={row.business_key} />
-                  </small>
-                )}
+              </span>
+              <span role="gridcell" title={row.business_key}>
+                <Masked text={row.business_key} />
               </span>
               <span role="gridcell">
                 <ExecutionId id={row.id} href={href(["executions", row.id])} />

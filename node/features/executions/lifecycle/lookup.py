@@ -1,0 +1,22 @@
+"""Turns a search for `KEY` or `WORKFLOW/KEY` into a filter that uses the index of business keys."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.api.call import Call
+from node.api.shared.queries import ListExecutions
+
+
+async def with_lookup(call: Call, query: ListExecutions, text: str, *, stale: bool) -> ListExecutions:
+    """Return the query with the filters that the text stands for.
+
+    A business key can contain a slash. The text therefore means `WORKFLOW/KEY` only if the caller can see an execution
+    of that workflow with that key.
+    """
+    workflow, _, key = (part.strip() for part in text.partition("/"))
+    if workflow and key and query.workflow in (None, workflow):
+        probe = ListExecutions(workflow=workflow, business_key=key, limit=1)
+        if (await call.call_leader(probe, stale=stale)).items:
+            return replace(query, workflow=workflow, business_key=key)
+    return replace(query, business_key=text)
