@@ -1,7 +1,7 @@
 /** The buttons that act on a whole execution, such as Retry, Pause, Fork and Stop. */
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
-import { lazy, type ReactNode, Suspense, useState } from "react"
+import { type ReactNode, useState } from "react"
 import {
   apiPath,
   type Definition,
@@ -20,7 +20,6 @@ import { StartLiveDialog } from "../../components/StartDialog"
 import { TextArea } from "../../components/fields/TextArea"
 import { href } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
-import type { ForkProps } from "./ForkDialog"
 import { isCompensated, TerminateWarning } from "./Cleanup"
 import { ContinueButton } from "./ContinueButton"
 import { isAtBreakpoint, type StepStates } from "./replay"
@@ -36,12 +35,12 @@ interface ActionsProps {
   inputs: Json
   definition: Definition | undefined
   states: StepStates
-  step: string | undefined
+  onFork: () => void
   onDone: () => void
 }
 
-export function Actions({ execution, inputs, definition, states, step, onDone }: ActionsProps) {
-  const [dialog, setDialog] = useState<"stop" | "signal" | "fork" | "start">()
+export function Actions({ execution, inputs, definition, states, onFork, onDone }: ActionsProps) {
+  const [dialog, setDialog] = useState<"stop" | "signal" | "start">()
   const [retrying, setRetrying] = useState<DiagnosisResponse>()
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
@@ -105,7 +104,7 @@ export function Actions({ execution, inputs, definition, states, step, onDone }:
         </button>
       )}
       {isLive && <button onClick={() => setDialog("signal")}>Signal…</button>}
-      <button className={holdsMessage(execution) ? "primary" : ""} onClick={() => setDialog("fork")}>
+      <button className={holdsMessage(execution) ? "primary" : ""} onClick={onFork}>
         <GitFork size={14} aria-hidden="true" /> Fork…
       </button>
       {isLive && (
@@ -126,15 +125,6 @@ export function Actions({ execution, inputs, definition, states, step, onDone }:
         <StartLiveDialog
           id={workflow_id}
           previous={{ inputs, key: execution.business_key }}
-          onClose={() => setDialog(undefined)}
-        />
-      )}
-      {dialog === "fork" && (
-        <LazyForkDialog
-          execution={execution}
-          inputs={inputs}
-          definition={definition}
-          step={step}
           onClose={() => setDialog(undefined)}
         />
       )}
@@ -217,12 +207,3 @@ function StopDialog({
     </Dialog>
   )
 }
-
-const ForkDialog = lazy(() => import("./ForkDialog"))
-
-/** The fork dialog, loaded when it is first opened. */
-export const LazyForkDialog = (props: ForkProps) => (
-  <Suspense>
-    <ForkDialog {...props} />
-  </Suspense>
-)

@@ -28,7 +28,7 @@ import { JsonView } from "../../components/JsonView"
 import { versionUrl } from "../../releases/labels"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { usePermission } from "../../session"
-import { Actions, LazyForkDialog } from "./Actions"
+import { Actions } from "./Actions"
 import { CallCanvas } from "./calls/CallCanvas"
 import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
 import { useCalls } from "./calls/useCalls"
@@ -50,6 +50,7 @@ import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
 
+const ForkDialog = lazy(() => import("./ForkDialog"))
 const Lineage = lazy(() => import("./time-travel/Lineage"))
 
 const NARROW = "(max-width: 760px)"
@@ -97,7 +98,7 @@ export function ExecutionPage({ id }: { id: string }) {
   const reader = useReader()
   const [position, moveTo] = usePosition()
   const [lineageQuery, setLineageQuery] = useLineageQuery(id, reader.isOpen)
-  const [isForking, setForking] = useState(false)
+  const [forkFrom, setForkFrom] = useState<"step" | "event">()
   const mayFork = usePermission("executions:operate")
   const {
     data: execution,
@@ -245,7 +246,6 @@ export function ExecutionPage({ id }: { id: string }) {
       step={step}
       execution={execution}
       definition={shownDefinition}
-      inputs={inputs ?? null}
       states={states}
       bodies={bodies}
       handler={handlers.get(step)}
@@ -259,6 +259,7 @@ export function ExecutionPage({ id }: { id: string }) {
       lastEvent={events.length}
       onGo={moveTo}
       onOrigin={showOrigin}
+      onFork={() => setForkFrom("step")}
       onClose={() => choose(undefined)}
       onDone={reload}
     />
@@ -278,7 +279,7 @@ export function ExecutionPage({ id }: { id: string }) {
           inputs={inputs ?? null}
           definition={definition}
           states={states}
-          step={chosen}
+          onFork={() => setForkFrom("step")}
           onDone={reload}
         />
       </header>
@@ -405,7 +406,7 @@ export function ExecutionPage({ id }: { id: string }) {
             onOrigin={showOrigin}
           >
             {mayFork && isRecorded(timeTravel, event?.seq) && (
-              <button disabled={!definition} onClick={() => setForking(true)}>
+              <button disabled={!definition} onClick={() => setForkFrom("event")}>
                 <GitFork size={14} aria-hidden="true" /> Fork from here…
               </button>
             )}
@@ -499,19 +500,25 @@ export function ExecutionPage({ id }: { id: string }) {
           panel
         )}
       </div>
-      {isForking && event && (
-        <LazyForkDialog
-          execution={execution}
-          inputs={inputs ?? null}
-          definition={shownDefinition}
-          step={chosen}
-          path={round}
-          event={{
-            seq: event.seq,
-            description: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
-          }}
-          onClose={() => setForking(false)}
-        />
+      {forkFrom && event && (
+        <Suspense>
+          <ForkDialog
+            execution={execution}
+            inputs={inputs ?? null}
+            definition={shownDefinition}
+            step={chosen}
+            path={round}
+            event={
+              forkFrom === "step"
+                ? undefined
+                : {
+                    seq: event.seq,
+                    description: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
+                  }
+            }
+            onClose={() => setForkFrom(undefined)}
+          />
+        </Suspense>
       )}
     </div>
   )

@@ -11,7 +11,6 @@ import { JsonView } from "../../components/JsonView"
 import { canonicalExpression, memberOf } from "../../components/valueTrace"
 import { href } from "../../route"
 import { nameOf, usePermission } from "../../session"
-import { LazyForkDialog } from "./Actions"
 import { isOpen } from "./calls/callStates"
 import { CallValues } from "./calls/CallValues"
 import type { FunctionCall } from "./calls/useCalls"
@@ -35,7 +34,6 @@ interface StepPanelProps {
   step: string
   execution: Execution
   definition: Definition | undefined
-  inputs: Json
   states: StepStates
   bodies: LoopBodies
   /** The compensation or finally steps that the step belongs to. */
@@ -55,16 +53,15 @@ interface StepPanelProps {
   lastEvent: number
   onGo: (place: TimeTravelPosition) => void
   onOrigin: (lineageQuery: LineageQuery) => void
+  onFork: () => void
   onClose: () => void
   onDone: () => void
 }
 
 export function StepPanel(props: StepPanelProps) {
-  const { step, execution, definition, inputs, states, timeTravel, stateAtEvent, place, path, latest, onGo } =
-    props
+  const { step, execution, definition, states, timeTravel, stateAtEvent, place, path, latest, onGo } = props
   const { handler, winner, call, onClose, onDone } = props
   const [skipping, setSkipping] = useState<StepState>()
-  const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
   const usage = (stateAtEvent ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
   const ofStep = [...states.values()].filter(({ id }) => id === step)
@@ -108,7 +105,7 @@ export function StepPanel(props: StepPanelProps) {
         {main && <StatusMark status={main.status} />}{" "}
         <span className="hint">{call?.location ?? node?.type}</span>
         {canFork && (
-          <button onClick={() => setForking(true)}>
+          <button onClick={props.onFork}>
             <GitFork size={13} aria-hidden="true" /> Fork from this step…
           </button>
         )}
@@ -181,7 +178,7 @@ export function StepPanel(props: StepPanelProps) {
       {isNow && <LateResults steps={execution.steps} step={step} path={path} />}
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
       {call ? (
-        <CallValues execution={execution.id} call={call} isOpen={!!main && isOpen(main.status)} />
+        <CallValues execution={execution.id} call={call} isOpen={!main || isOpen(main.status)} />
       ) : (
         <InputsAndOutput {...props} />
       )}
@@ -202,16 +199,6 @@ export function StepPanel(props: StepPanelProps) {
             name="definition"
           />
         </Collapsible>
-      )}
-      {isForking && (
-        <LazyForkDialog
-          execution={execution}
-          inputs={inputs}
-          definition={definition}
-          step={step}
-          path={path}
-          onClose={() => setForking(false)}
-        />
       )}
       {skipping && (
         <SkipDialog

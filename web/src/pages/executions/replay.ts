@@ -222,6 +222,7 @@ export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<stri
           state.status = "cancelled"
         }
   }
+  for (const state of states.values()) if (state.status !== "waiting") state.waitsFor = ""
   return states
 }
 
