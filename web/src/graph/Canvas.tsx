@@ -1,7 +1,7 @@
 /** A read-only graph of a workflow definition. The caller decides how each step looks. */
 
 import { Background, Controls, type Edge, MiniMap, ReactFlow } from "@xyflow/react"
-import { type ReactNode, useMemo, useRef } from "react"
+import { type ReactNode, useEffect, useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES, edgeStatusClass } from "./FlowEdge"
 import { allEdgesOf, handlersOf, isUndoEdge } from "./handlers"
@@ -13,10 +13,14 @@ import {
   languageVersionOf,
   portOf,
   portsInOrder,
+  positionsFitting,
   positionsOf,
+  GAP,
+  WIDTH,
 } from "./layout"
 import { type TriggerBox, triggerElements, TriggerNode } from "./TriggerNode"
 import { useRoutedEdges } from "./useRoutedEdges"
+import { READABLE_ZOOM_MIN } from "./wrapping"
 import { isShallowEqual, StepNode, stepGeometry, type StepData, type StepNodeType } from "./StepNode"
 
 const MINIMAP_THRESHOLD = 60 // graphs with more steps get a minimap
@@ -49,9 +53,16 @@ export function Canvas({
   chosen,
   onChoose,
 }: CanvasProps) {
-  const positions = useMemo(() => positionsOf(definition), [definition])
+  const { props: autoFit, fit, area } = useAutoFit(!!chosen, !!actions)
+  const hasEdgeLabels = !!edgeLabel
+  const hasTriggers = triggers.length > 0
+  const positions = useMemo(() => {
+    if (hasEdgeLabels) return positionsOf(definition) // The caller has made space for the labels.
+    const triggersWidth = hasTriggers ? Math.min((WIDTH + GAP.x) * READABLE_ZOOM_MIN, area.width / 2) : 0
+    return positionsFitting(definition, { ...area, width: area.width - triggersWidth })
+  }, [definition, area, hasEdgeLabels, hasTriggers])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
-  const autoFit = useAutoFit(`${triggers.length} ${steps.length} ${steps.at(-1)?.id}`)
+  useEffect(fit, [area, triggers.length, steps.length, steps.at(-1)?.id])
   const base = useMemo(() => {
     const outgoing = groupBySource(allEdgesOf(definition))
     const handlers = handlersOf(definition)
@@ -81,7 +92,6 @@ export function Canvas({
     nodeCache.current.set(node.id, { look: next, base: node, node: made })
     return made
   })
-  const hasEdgeLabels = !!edgeLabel
   const isFocusable = !hasEdgeLabels && !isInText
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))

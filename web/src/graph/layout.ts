@@ -2,6 +2,7 @@
 
 import { Graph, layout } from "@dagrejs/dagre"
 import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
+import { EDITOR_AREA, READABLE_ZOOM_MIN, type Size, wrapIntoRows, zoomToFit } from "./wrapping"
 import { allEdgesOf, finallyOf, handlersByStep, UNDO_PORT } from "./handlers"
 
 export const WIDTH = 196
@@ -96,13 +97,43 @@ function sizesOf(nodes: WorkflowNode[], edges: WorkflowEdge[], level: number): S
   )
 }
 
+/** Return the box of each step, including its port labels. */
+const boxesAt = (positions: Positions, sizes: Sizes) =>
+  new Map(
+    [...positions].map(([id, { x, y }]): [string, Box] => {
+      const { height, gap } = sizes.get(id)!
+      return [id, { x, y, width: WIDTH + gap - GAP.x, height }]
+    }),
+  )
+
 const DAGRE_STEPS_MAX = 300
+const REARRANGED_STEPS_MAX = 60 // a larger graph is too small to read in any arrangement
+
+/**
+ * Return the positions for a read-only graph in an area of the screen.
+ *
+ * Saved positions are used unless they make the steps too small to read, and an automatic layout is clearly larger.
+ */
+export function positionsFitting(definition: Definition, area: Size): Positions {
+  const nodes = definition.nodes ?? []
+  const [edges, level] = [allEdgesOf(definition), languageVersionOf(definition)]
+  const automatic = () => autoLayout(nodes, edges, level, finallyOf(definition), area)
+  if (!nodes.some(({ position }) => isPoint(position))) return automatic()
+  const saved = positionsOf(definition)
+  if (nodes.length > REARRANGED_STEPS_MAX) return saved
+  const sizes = sizesOf(nodes, edges, level)
+  const zoomOf = (positions: Positions) =>
+    zoomToFit(boundingBox([...boxesAt(positions, sizes).values()]), area)
+  if (zoomOf(saved) >= READABLE_ZOOM_MIN) return saved
+  const arranged = automatic()
+  return zoomOf(arranged) > 1.1 * zoomOf(saved) ? arranged : saved
+}
 
 /** The offset of a handler from the left of its step, and from the bottom of the normal flow. */
 export const HANDLER_OFFSET = { x: 60, y: 52 }
 
 /**
- * Lay out the steps in layers from left to right, each after its predecessors. Long graphs wrap into rows.
+ * Lay out the steps in layers from left to right, each after its predecessors. Long graphs wrap into rows that fit `area`.
  *
  * Handlers go below the normal flow: a compensation under its step, and the finally steps under the last step.
  * `edges` must include the undo edges.
@@ -112,13 +143,14 @@ export function autoLayout(
   edges: WorkflowEdge[],
   level = 2,
   finallyStep?: string,
+  area = EDITOR_AREA,
 ): Positions {
   const handlers = handlersByStep(edges, finallyStep)
   const flow = nodes.filter(({ id }) => !handlers.has(id))
   const row = singleRowLayout(flow, edges, level)
   const anchors = new Map<string, Point>()
+  const sizes = sizesOf(nodes, edges, level)
   if (handlers.size) {
-    const sizes = sizesOf(nodes, edges, level)
     const boxAround = (steps: Positions) =>
       boundingBox([...steps].map(([id, at]) => ({ ...at, width: WIDTH, height: sizes.get(id)!.height })))
     const bottom = Math.max(0, ...[...row].map(([id, { y }]) => y + sizes.get(id)!.height))
@@ -143,7 +175,7 @@ export function autoLayout(
       }
     }
   }
-  const positions = wrapIntoRows(row, anchors)
+  const positions = wrapIntoRows(boxesAt(row, sizes), anchors, area)
   return new Map([...positions].map(([id, { x, y }]) => [id, { x: Math.round(x), y: Math.round(y) }]))
 }
 
@@ -216,37 +248,6 @@ function dagreLayout(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes)
     nodes.map(({ id }) => {
       const { x, y } = graph.node(own(id))
       return [id, { x: x! - WIDTH / 2, y: y! - sizes.get(id)!.height / 2 }]
-    }),
-  )
-}
-
-const CANVAS_ASPECT_RATIO = 2.4 // the approximate ratio of width to height
-const ROW_GAP = 70
-
-/**
- * Wrap a long graph into rows, because its steps would be too small to read in a single row.
- *
- * A step that has an anchor goes into the row of that position.
- */
-function wrapIntoRows(positions: Positions, anchors: Positions): Positions {
-  const columnOf = (id: string) => Math.round((anchors.get(id) ?? positions.get(id)!).x)
-  const all = [...positions.values()]
-  const width = Math.max(0, ...all.map(({ x }) => x)) + WIDTH
-  const height = Math.max(0, ...all.map(({ y }) => y)) + HEIGHT
-  const lines = Math.round(Math.sqrt(width / CANVAS_ASPECT_RATIO / (height + ROW_GAP)))
-  if (lines < 2) return positions
-  const columns = [...new Set([...positions.keys()].map(columnOf))].sort((a, b) => a - b)
-  const perLine = Math.ceil(columns.length / lines)
-  const place = new Map(
-    columns.map((x, column) => [
-      x,
-      { line: Math.floor(column / perLine), begin: columns[column - (column % perLine)] },
-    ]),
-  )
-  return new Map(
-    [...positions].map(([id, { x, y }]) => {
-      const { line, begin } = place.get(columnOf(id))!
-      return [id, { x: x - begin, y: y + line * (height + ROW_GAP) }]
     }),
   )
 }

@@ -68,13 +68,16 @@ export const Signer = ({ of: { catalogue, signer } }: { of: TemplateSummary }) =
 const X_SCALE = 0.36 // steps are unlabelled squares in a thumbnail
 const ROW_WIDTH_MAX = 3200 // about twelve steps
 const VIEW_SIZE_MIN = { width: 640, height: 200 } // stops a tiny graph from filling the card
+const WRAP_AREA = { width: 640, height: 260 } // the shape of a thumbnail, before `X_SCALE`
 const ICON_SIZE = 28
 
 const GraphThumbnail = memo(
   ({ graph: { nodes, edges } }: Pick<TemplateSummary, "graph" | "hash">) => {
     const bare = nodes.map(({ id }) => ({ id }))
     const line = singleRowLayout(bare, edges)
-    const positions = [...line.values()].some(({ x }) => x > ROW_WIDTH_MAX) ? autoLayout(bare, edges) : line
+    const positions = [...line.values()].some(({ x }) => x > ROW_WIDTH_MAX)
+      ? autoLayout(bare, edges, 2, undefined, WRAP_AREA)
+      : line
     const boxes = new Map(
       [...positions].map(([id, { x, y }]) => [id, { x: x * X_SCALE, y, width: HEIGHT, height: HEIGHT }]),
     )

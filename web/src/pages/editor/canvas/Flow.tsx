@@ -17,7 +17,7 @@ import { memo, type RefObject, useEffect, useMemo, useRef, useState } from "reac
 import { EDGE_TYPES } from "../../../graph/FlowEdge"
 import { UNDO_PORT } from "../../../graph/handlers"
 import { useRoutedEdges } from "../../../graph/useRoutedEdges"
-import { LOW_DETAIL_ZOOM, FIT_VIEW_OPTIONS } from "../../../graph/useAutoFit"
+import { FIT_VIEW_OPTIONS, showDetail } from "../../../graph/useAutoFit"
 import {
   type Box,
   HEIGHT,
@@ -106,7 +106,7 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
   useEffect(() => {
     let last: Box | undefined
     return store.subscribe(({ transform: [x, y, zoom], width, height }) => {
-      latest.current.steps.canvas.current?.toggleAttribute("data-far", zoom < LOW_DETAIL_ZOOM)
+      showDetail(latest.current.steps.canvas.current, zoom)
       const next = renderAreaFor(
         { x: -x / zoom, y: -y / zoom, width: width / zoom, height: height / zoom },
         last,
