@@ -117,6 +117,17 @@ async def parent(ctx):
 async def member(ctx, email: str):
     await ctx.call(price, item="tea")
     return (await ctx.call(send, email))[0]
+
+@workflow
+async def three(ctx):
+    await ctx.call(send, "first")
+    await ctx.call(send, "lost")
+    await ctx.call(mail, "third")
+
+@workflow
+async def each(ctx):
+    for what in ("first", "lost", "third"):
+        await ctx.call(send, what)
 """
 
 
@@ -247,6 +258,16 @@ def test_the_call_that_failed_the_function_runs_again(client):
 def test_a_dry_run_names_an_in_doubt_write(client):
     id = ended(client, client.start(workflow_id="doubt").id).id
     assert [each.in_doubt for each in client.fork(id, "send", dry_run=True).writes_again] == [True]
+
+
+@pytest.mark.parametrize(("workflow", "listed"), [("three", ["send", "mail"]), ("each", ["send"])])
+def test_a_dry_run_allows_for_the_calls_that_the_original_never_reached(client, workflow, listed):
+    id = ended(client, client.start(workflow_id=workflow).id).id
+    lost = client.calls(id)[1].step
+    how = {"at": len(client.history(id)), "results": {f"{lost}[1]": "by hand"}}
+    preview = client.fork(id, dry_run=True, **how)
+    assert places(preview.runs) == [(step,) for step in listed]
+    assert len(ran(client, forked(client, id, **how).id)) == 1
 
 
 def test_a_fork_compensates_only_its_own_writes_and_reuses_no_compensated_one(client):

@@ -228,6 +228,27 @@ class FunctionFork:
             if call.has_started and self._writes(call)
         ]
 
+    def possible_calls(
+        self, program: Program, expected: list[UpcomingStep], *, is_changed: bool
+    ) -> list[UpcomingStep] | None:
+        """List the steps of the fork's `program` that may run in addition to the `expected` calls.
+
+        Return None if the function only repeats a completed source, and therefore makes no call at all.
+        """
+        is_repeat = not is_changed and any(
+            each.type == "execution_completed" for each in self._timeline.events
+        )
+        if is_repeat and not expected:
+            return None
+        # Calls can share a step, so a function that goes beyond its source can call any step again.
+        known = {call.step for call in self._source.calls if is_repeat}.union(program.registrations)
+        return [
+            UpcomingStep(id, (), False, False)
+            for id, segment in program.call_segments.items()
+            if id not in known
+            and program.last_types[segment] != "delay"  # Every function has a step for timers.
+        ]
+
     def foreign_undos(self) -> Collection[StepInRound]:
         """Return the registrations of compensations that remain with the source."""
         bound = self.history.origin_events

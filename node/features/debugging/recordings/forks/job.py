@@ -135,15 +135,21 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
             signals={name: values for name, values in fork.signals.items() if name not in decisions} or None,
             calls=fork.history if fork.history.seed and not starts_again else None,
         )
-        notes = _describe_dropped(decisions)
+        runs, writes = fork.upcoming()
+        possible = fork.possible_calls(program, runs, is_changed=is_changed or starts_again)
+        notes = (
+            []
+            if possible is None
+            else ["the function decides its calls as it runs, so it may make more or fewer"]
+        )
+        notes += _describe_dropped(decisions)
+        runs += possible or ()
         if undos := fork.foreign_undos():
             notes.append(
                 f"the fork does not take over the compensations of the original: {join_steps(undos)}"
             )
         approvals = list(fork.possible_approvals(has_other_inputs=has_other_inputs))
-        forecast = preview_of(
-            timeline, at, flow_of(timeline.definition), fork.reused(), *fork.upcoming(), notes
-        )
+        forecast = preview_of(timeline, at, flow_of(timeline.definition), fork.reused(), runs, writes, notes)
         return PreparedFork(encode_execution(x), b"", forecast, approvals)
 
     def _event(self, timeline: Timeline) -> int:
