@@ -69,6 +69,23 @@ class ChildExecutionRef(Struct, frozen=True, array_like=True):
     id: str
 
 
+@schema_name("IterationResult")
+class IterationResult(Struct, frozen=True, array_like=True):
+    """The result of a step in one loop iteration."""
+
+    step: str
+    path: RoundPath
+    result: BigValue
+
+
+@schema_name("IterationResults")
+class IterationResults(Struct, frozen=True, array_like=True):
+    """The results of the steps in all loop iterations, at any depth."""
+
+    results: Annotated[list[IterationResult], Doc("The first results, sorted by `path`.")]
+    total: Annotated[Count, Doc("The number of all results, including those that are not listed.")]
+
+
 class StateAtEvent(Struct, frozen=True, kw_only=True, array_like=True):
     """The state of an execution after one event.
 
@@ -95,6 +112,7 @@ class StateAtEvent(Struct, frozen=True, kw_only=True, array_like=True):
     changed: list[ValueChange]
     changed_more: bool  # `changed` is truncated
     step_values: StepValues | None
+    iterations: IterationResults | None = None
 
 
 class EvaluationResult(Struct, frozen=True, array_like=True):

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.views import StepView
 from node.features.debugging.recordings.changes import changes_at
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
+from node.features.debugging.recordings.iteration_results import iteration_results_at
 from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.debugging.recordings.ledger import LoopRound, enclosing_rounds, latest
 from node.features.debugging.recordings.responses import ChildExecutionRef, RoundView, StateAtEvent
@@ -37,6 +38,7 @@ class StateAtEventJob(RecordingJob[StateAtEvent], frozen=True, tag="ShowMoment")
     at: int | None = None
     path: tuple[int, ...] | None = None
     step: str | None = None
+    lists_iterations: bool = False
 
     def execute(self, reader: RecordingReader) -> StateAtEvent:
         inspector = ExecutionInspector(reader, self.id)
@@ -84,6 +86,7 @@ class StateAtEventJob(RecordingJob[StateAtEvent], frozen=True, tag="ShowMoment")
             changed=changed,
             changed_more=changed_more,
             step_values=step_values,
+            iterations=iteration_results_at(inspector, seq) if self.lists_iterations else None,
         )
 
 

@@ -102,13 +102,14 @@ async def get_state_at_event(
         ),
     ] = None,
     step: Annotated[str, Doc("Also return this step's inputs and result.")] = "",
+    iterations: Annotated[bool, Doc("Also return the results of the steps in all loop iterations.")] = False,
 ) -> AnyReply:
     """Get the state of an execution after one of its events.
 
     `seq` is the event's sequence number, or `last` for the last event that can be shown.
     """
     at = _event_of(call)
-    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None)
+    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, step or None, iterations)
     return await _query_and_render(call, leader_query, state_at_event_json)
 
 

@@ -64,9 +64,10 @@ class GetStateAtEvent(Query[StateAtEventResponse], frozen=True, tag=1):
     at: int | None
     path: tuple[int, ...] | None
     step: str | None
+    lists_iterations: bool = False
 
     async def execute(self, leader: Coordinator) -> StateAtEventResponse:
-        job = StateAtEventJob(self.execution_id, self.at, self.path, self.step)
+        job = StateAtEventJob(self.execution_id, self.at, self.path, self.step, self.lists_iterations)
         return StateAtEventResponse(*await leader.singleton(RecordingJobPool).compute(job, until=self.at))
 
 

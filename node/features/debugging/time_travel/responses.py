@@ -15,7 +15,13 @@ from node.api.responses.common_types import ErrorJson
 from node.api.responses.render import event_object
 from node.coordinator.interface.views import ExecutionEvent
 from node.features.debugging.recordings.lineage.lines import LineageLine
-from node.features.debugging.recordings.responses import RoundPath, RoundView, StepInputValue, ValueChange
+from node.features.debugging.recordings.responses import (
+    IterationResults,
+    RoundPath,
+    RoundView,
+    StepInputValue,
+    ValueChange,
+)
 from node.json_fields import (
     Convert,
     Count,
@@ -83,6 +89,7 @@ class StateAtEventJson(Struct, frozen=True, kw_only=True):
     changed: Annotated[list[ValueChange], Doc("The values that have changed since the previous event.")]
     changed_more: Annotated[bool, Doc("Whether there are more changes than are listed.")]
     step_values: OmitIfNone[StepValuesJson] = None
+    iterations: OmitIfNone[IterationResults] = None
     masked: _Masks
 
 

@@ -96,6 +96,22 @@ def test_a_viewer_gets_an_event_its_state_and_value_lineage_in_the_documented_sc
         jsonschema.validate(answer, {"$ref": f"#/components/schemas/{name}", "components": components})
 
 
+def test_the_results_of_all_iterations_are_listed_on_request(cluster, order):
+    admin = Person(cluster.nodes["w0"])
+    results = [{"step": "discount", "path": [at], "result": each} for at, each in enumerate([5, -3])]
+    assert admin.get(f"{order}/at/last?iterations=true")["iterations"] == {"results": results, "total": 2}
+    assert admin.get(f"{order}/at/1?iterations=true")["iterations"] == {"results": [], "total": 0}
+    assert "iterations" not in admin.get(f"{order}/at/last")
+
+
+def test_the_results_of_iterations_are_masked(cluster):
+    admin = Person(cluster.nodes["w0"])
+    each, greet = step("each", "for_each", items=[1]), step("greet", "expression", expression="inputs.iban")
+    admin.register("ibans", flow(each, greet, edges="each.item>greet", inputs={"iban": {"class": "payment"}}))
+    found = admin.get(f"/v1/executions/{admin.run('ibans', {'iban': IBAN})['id']}/at/last?iterations=true")
+    assert [each["result"] for each in found["iterations"]["results"]] == ["[payment]"]
+
+
 def test_every_node_gives_the_same_bytes_and_the_leader_counts_them(cluster, order):
     def read(node, path):
         with urlopen(node.address + path, timeout=30) as answer:
