@@ -285,8 +285,8 @@ def test_past_the_recording_limit_an_execution_shows_its_history_and_says_why(pa
     expect(value(page, "output")).to_have_text("7")
     page.goto(f"/#/executions/{id}")
     page.reload()
-    expect(slider(page)).to_contain_text("execution completed")
-    expect(page.get_by_role("button", name="Fork from here…")).to_have_count(0)
+    press(page, "Fork from here…")
+    expect(value(page, "Fork preview")).to_contain_text("its recording ends at event")
 
 
 def test_a_past_state_of_a_running_execution_stays_in_view_and_is_masked_until_shown(

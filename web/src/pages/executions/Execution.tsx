@@ -2,7 +2,15 @@
 
 import { GitFork } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
-import { apiPath, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
+import {
+  apiPath,
+  ENDED,
+  holdsMessage,
+  type Definition,
+  type Execution,
+  type HistoryEvent,
+  type Workflow,
+} from "../../api"
 import {
   count,
   formatEtaRange,
@@ -12,7 +20,6 @@ import {
   formatTime,
   pendingStart,
   shortId,
-  words,
 } from "../../format"
 import { functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
@@ -34,17 +41,17 @@ import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
 import { useCalls } from "./calls/useCalls"
 import { Variables } from "./calls/Variables"
 import { CleanupStatus, raceWinner } from "./Cleanup"
-import { Compare } from "./Compare"
+import { Compare } from "./compare/Compare"
 import { History } from "./History"
 import { Logs } from "./Logs"
 import type { LineageQuery } from "./time-travel/types"
 import { Slider } from "./time-travel/Slider"
 import { loopBodiesOf, filterToIteration, iterationForStep } from "./time-travel/navigation"
-import { isRecorded, useStateAtEvent } from "./time-travel/useStateAtEvent"
+import { useStateAtEvent } from "./time-travel/useStateAtEvent"
 import { usePosition } from "./time-travel/usePosition"
 import { useLineageQuery } from "./time-travel/useLineageQuery"
 import { ExecutionValues } from "./time-travel/ExecutionValues"
-import { summarizeByStep, criticalPath, isAtBreakpoint, keyOf, replay, withReportedStatus } from "./replay"
+import { summarizeByStep, criticalPath, isAtBreakpoint, replay, withReportedStatus } from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
@@ -118,19 +125,35 @@ export function ExecutionPage({ id }: { id: string }) {
     tabs.find(([name]) => name === query.get("tab"))?.[0] ??
     (execution && holdsMessage(execution) ? "data" : "timeline")
   const chosen = position.step
-  const { calls: allCalls, error: callsError } = useCalls(isCode ? id : undefined, events)
+  const {
+    calls: allCalls,
+    isLoaded: areCallsLoaded,
+    error: callsError,
+  } = useCalls(isCode ? id : undefined, events)
 
   // Time travel is not used for the present of a running execution, because every new event would trigger a
   // recomputation. The exception is a step paused at a breakpoint, whose inputs are not available otherwise.
   const isChosenPaused = execution?.steps?.some((one) => one.id === chosen && isAtBreakpoint(one.waits_for))
   // The calls of a function come with their own values.
   const targetEvent = position.at ?? (chosen && !isCode && (!isLive || isChosenPaused) ? "last" : undefined)
+  // A call stays selected at the events before it was made, but the node has no values for it there.
+  const hasStep =
+    !isCode ||
+    !position.round ||
+    events.some(
+      ({ seq, step, path }) =>
+        seq <= (position.at ?? 0) && step === chosen && path?.[0] === position.round![0],
+    )
   const timeTravel = useStateAtEvent(
     id,
     execution?.id === id && targetEvent
-      ? { at: targetEvent, step: chosen, round: position.round }
+      ? { at: targetEvent, ...(hasStep && { step: chosen, round: position.round }) }
       : undefined,
-    execution?.finished_at ?? (isChosenPaused ? `held after ${execution?.steps_done}` : "live"),
+    execution?.finished_at
+      ? `${execution.finished_at} ${events.length}`
+      : isChosenPaused
+        ? `held after ${execution?.steps_done}`
+        : "live",
   )
   // While loading, the graph and panel briefly show the previous state and its event number, so that they update
   // together.
@@ -139,7 +162,7 @@ export function ExecutionPage({ id }: { id: string }) {
     previousState ?? (position.at === undefined && timeTravel.isLoading ? undefined : timeTravel.stateAtEvent)
   const seq = previousState?.at ?? position.at
   const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
-  const step = chosen && (previousState?.step_values?.step ?? chosen)
+  const step = isCode ? chosen : chosen && (previousState?.step_values?.step ?? chosen)
   const ofStep = computed?.step_values?.step === step ? computed : undefined
   const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
   /** The workflow version at the selected event, if the execution was migrated afterwards. */
@@ -160,15 +183,15 @@ export function ExecutionPage({ id }: { id: string }) {
     )
     const reported = stepsAtEvent ? withReportedStatus(found, stepsAtEvent) : found
     if (!allCalls.length) return [reported, allCalls]
-    const made = past ? callsSoFar(allCalls, found) : allCalls
+    const made = past ? callsSoFar(allCalls, found, Date.parse(events[0]?.time)) : allCalls
     return [withCalls(reported, made, past ? Date.parse(events[seq - 1]?.time) : Infinity), made]
   }, [events, past, seq, stepsAtEvent, shownDefinition, allCalls])
   const functionStep = functionStepOf(shownDefinition)
   const marks = useMemo(
-    () => functionStep && lineMarks(functionStep.id, calls, states),
-    [functionStep, calls, states],
+    () => functionStep && lineMarks(functionStep.id, calls, allCalls, states),
+    [functionStep, calls, allCalls, states],
   )
-  const call = calls.findLast(
+  const call = (position.round ? allCalls : calls).findLast(
     (one) => one.step === step && one.number === (position.round?.[0] ?? one.number),
   )
   const round = call
@@ -233,8 +256,13 @@ export function ExecutionPage({ id }: { id: string }) {
           ? iterationForStep(bodies, chosen, position.round, step)
           : undefined,
     })
-  const goToEvent = (at: number | undefined, ended?: string) =>
-    moveTo({ at, round: undefined, step: chosen && (ended ?? chosen) })
+  // In a loop, the panel follows the iteration of the event. A call is not an iteration, so it stays selected.
+  const goToEvent = (at: number | undefined, ended?: HistoryEvent) =>
+    moveTo({
+      at,
+      step: chosen && (ended?.step ?? chosen),
+      round: !isCode || !chosen ? undefined : ended ? ended.path : call && [call.number],
+    })
   const showOrigin = (next: LineageQuery) => {
     setLineageQuery(next)
     updateQueryParams({ tab: "origin" })
@@ -279,7 +307,7 @@ export function ExecutionPage({ id }: { id: string }) {
           inputs={inputs ?? null}
           definition={definition}
           states={states}
-          onFork={() => setForkFrom("step")}
+          onFork={() => setForkFrom(past ? "event" : "step")}
           onDone={reload}
         />
       </header>
@@ -405,8 +433,8 @@ export function ExecutionPage({ id }: { id: string }) {
             timeTravel={timeTravel}
             onOrigin={showOrigin}
           >
-            {mayFork && isRecorded(timeTravel, event?.seq) && (
-              <button disabled={!definition} onClick={() => setForkFrom("event")}>
+            {mayFork && !timeTravel.isUnrecorded && (
+              <button disabled={!definition || !event} onClick={() => setForkFrom("event")}>
                 <GitFork size={14} aria-hidden="true" /> Fork from here…
               </button>
             )}
@@ -479,7 +507,7 @@ export function ExecutionPage({ id }: { id: string }) {
               {tab === "compare" && (
                 <Compare
                   execution={execution}
-                  states={states}
+                  events={events}
                   other={query.get("with") ?? ""}
                   onOther={(other) => updateQueryParams({ with: other })}
                 />
@@ -500,7 +528,7 @@ export function ExecutionPage({ id }: { id: string }) {
           panel
         )}
       </div>
-      {forkFrom && event && (
+      {forkFrom && shownDefinition && event && (!isCode || areCallsLoaded || callsError) && (
         <Suspense>
           <ForkDialog
             execution={execution}
@@ -508,14 +536,9 @@ export function ExecutionPage({ id }: { id: string }) {
             definition={shownDefinition}
             step={chosen}
             path={round}
-            event={
-              forkFrom === "step"
-                ? undefined
-                : {
-                    seq: event.seq,
-                    description: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
-                  }
-            }
+            calls={allCalls}
+            event={event}
+            prefersEvent={forkFrom === "event"}
             onClose={() => setForkFrom(undefined)}
           />
         </Suspense>

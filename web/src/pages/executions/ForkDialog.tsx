@@ -1,33 +1,25 @@
-/**
- * A dialog that forks an execution. The fork reuses either the results that are not downstream of a step, or those
- * that existed at an event.
- */
+/** The dialog that forks an execution from a step, a call or an event, with a preview of what the fork would do. */
 
 import { useMemo, useState } from "react"
-import { apiPath, type Definition, type Execution, type Json } from "../../api"
+import { apiPath, type Execution, type Json } from "../../api"
 import { postWithConsent } from "../../consent"
 import { uploadFilesIfLarge } from "../../files"
 import { sendable } from "../../json"
 import { checkUnmasked, hasMasks } from "../../masks/dataClasses"
-import { Dialog } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { JsonField, LanguageVersionContext } from "../../components/fields/Fields"
-import { Form, useIdempotencyKey } from "../../components/Form"
+import { useIdempotencyKey } from "../../components/Form"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { useAllVersions, versionOptions } from "../../releases/PinField"
 import { go } from "../../route"
 import { usePermission } from "../../session"
-import { ForkPreview, RepeatWarning, useForkDryRun } from "./time-travel/ForkPreview"
+import { ForkPreview, RepeatWarning, StaleWarning, useForkDryRun } from "./time-travel/ForkPreview"
+import { type ForkContext, forkPointsOf } from "./forkPoints"
 import { keyOf } from "./replay"
 
-export interface ForkProps {
+interface ForkProps extends ForkContext {
   execution: Execution
   inputs: Json
-  definition: Definition | undefined
-  step: string | undefined
-  /** The loop iteration of `step`. */
-  path?: number[]
-  /** The event to fork from, instead of a step. */
-  event?: { seq: number; description: string }
   onClose: () => void
 }
 
@@ -37,27 +29,20 @@ interface SuppliedResult {
   value: Json | undefined
 }
 
-export default function ForkDialog({
-  execution,
-  inputs,
-  definition,
-  step,
-  path,
-  onClose,
-  ...props
-}: ForkProps) {
-  const [event] = useState(props.event) // Frozen, because a running execution gains events.
-  const steps = definition?.nodes?.map(({ id }) => id) ?? []
-  const targets = new Set(definition?.edges?.map(({ target }) => target))
-  const [from, setFrom] = useState(
-    step ?? execution.error?.node ?? steps.find((id) => !targets.has(id)) ?? "",
-  )
+export default function ForkDialog({ execution, inputs, onClose, ...context }: ForkProps) {
+  const { definition, step, path, calls } = context
+  // The choices are frozen, because a running execution gains events and calls.
+  const [{ points, initial }] = useState(() => forkPointsOf(context, execution.error?.node))
+  const [from, setFrom] = useState(initial)
+  const start = points.get(from)?.start
+  const steps = calls.length
+    ? calls.map((call) => keyOf(call.step, [call.number]))
+    : (definition?.nodes?.map(({ id }) => id) ?? [])
   const [before] = useState(() => sendable(inputs ?? {}))
   const [edited, setEdited] = useState<Json | undefined>(before)
   const [results, setResults] = useState<SuppliedResult[]>([])
   const [version, setVersion] = useState("")
   const [isPaused, setPaused] = useState(false)
-  const round = from === step && path?.length ? path : undefined
 
   const body = useMemo(
     () => async () => {
@@ -66,7 +51,7 @@ export default function ForkDialog({
       const given: [string, Json][] = []
       for (const one of results) given.push([one.step.trim(), await uploadFilesIfLarge(one.value ?? null)])
       return {
-        ...(event ? { at: event.seq } : { from_step: from, path: round }),
+        ...start,
         ...(!isSame && { inputs: await uploadFilesIfLarge(edited ?? {}) }),
         ...(given.length && { results: Object.fromEntries(given) }),
         ...(version && { version: Number(version) }),
@@ -74,13 +59,13 @@ export default function ForkDialog({
         reason: "from the console",
       }
     },
-    [event, from, round?.join(), edited, before, results, version, isPaused],
+    [start, edited, before, results, version, isPaused],
   )
   const validationMessage = validationError(edited, results)
-  const needsDryRun = !!(event || round) // Forking from a step in a loop means forking from the event before it.
   const forecast = useForkDryRun(execution.id, validationMessage ? undefined : body)
-  // A fork from a step does not depend on its dry run, so a failed dry run does not block it.
-  const isReady = needsDryRun ? !!forecast.own?.response : !!(validationMessage || forecast.own)
+  // Without a preview, the node still asks for consent before it repeats a write.
+  const isReady = !!forecast.own
+  const shown = forecast.own ? forecast.own.response : forecast.earlier
   const keyFor = useIdempotencyKey()
   const fork = async () => {
     const sent = await body()
@@ -92,81 +77,59 @@ export default function ForkDialog({
     go(["executions", made.id])
     return "Execution forked"
   }
-  const inputsField = (
-    <JsonField
-      label="Inputs"
-      value={edited}
-      onChange={setEdited}
-      isStructure
-      hint={
-        hasMasks(before)
-          ? "If you leave the inputs unchanged, the fork uses the original values. To change any input, replace every masked value."
-          : undefined
-      }
-    />
-  )
   return (
-    <Dialog
-      title={event ? `Fork from event ${event.seq}` : "Fork from a step"}
+    <ConfirmDialog
+      title="Fork execution"
+      button="Fork"
+      isSafe={!shown?.writes_again.length}
+      wide
+      work={fork}
+      disabled={!isReady}
       onClose={onClose}
-      wide={!!event}
     >
-      <Form work={fork} onDone={onClose}>
-        <p>
-          A fork is a new execution. It reuses{" "}
-          {event
-            ? `the results that existed at this event (${event.description})`
-            : "the other results, and reruns the selected step and its downstream steps"}
-          . The original execution is not changed.
-        </p>
-        <LanguageVersionContext value={definition?.language === 2 ? 2 : 1}>
-          {event ? (
-            <div className="forking">
-              <div>
-                {inputsField}
-                <SuppliedResultFields
-                  results={results}
-                  onChange={setResults}
-                  steps={steps}
-                  first={step ? keyOf(step, path) : ""}
-                />
-                <VersionField execution={execution} version={version} onText={setVersion} />
-                <CheckField
-                  label="Start paused"
-                  value={isPaused}
-                  onChange={setPaused}
-                  hint="No steps run until you resume the fork."
-                />
-              </div>
-              <ForkPreview {...forecast} validationMessage={validationMessage} />
-            </div>
-          ) : (
-            <>
-              <SelectField
-                label="From step"
-                required
-                value={from}
-                onText={setFrom}
-                options={steps.map((id) => [id, id === step ? keyOf(id, path) : id])}
-              />
-              {inputsField}
-              {needsDryRun && <ForkPreview {...forecast} validationMessage={validationMessage} />}
-            </>
-          )}
-        </LanguageVersionContext>
-        <RepeatWarning forecast={forecast.own ? forecast.own.response : forecast.earlier} />
-        {!needsDryRun && forecast.own?.problem && (
-          <p className="note wait">
-            Could not check for repeated writes. A fork sends its writes under new idempotency keys.
-          </p>
-        )}
-        <footer>
-          <button className="primary" disabled={!isReady}>
-            Fork
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+      <p>A fork is a new execution that reuses results of this one. The original execution is not changed.</p>
+      <LanguageVersionContext value={definition?.language === 2 ? 2 : 1}>
+        <div className="forking">
+          <div>
+            <SelectField
+              label="Fork from"
+              required
+              value={from}
+              onText={setFrom}
+              options={[...points].map(([key, { label }]) => [key, label])}
+              hint={points.get(from)?.hint}
+            />
+            <JsonField
+              label="Inputs"
+              value={edited}
+              onChange={setEdited}
+              isStructure
+              hint={
+                hasMasks(before)
+                  ? "If you leave the inputs unchanged, the fork uses the original values. To change any input, replace every masked value."
+                  : undefined
+              }
+            />
+            <SuppliedResultFields
+              results={results}
+              onChange={setResults}
+              steps={steps}
+              first={step ? keyOf(step, path) : ""}
+            />
+            <VersionField execution={execution} version={version} onText={setVersion} />
+            <CheckField
+              label="Start paused"
+              value={isPaused}
+              onChange={setPaused}
+              hint="No steps run until you resume the fork."
+            />
+          </div>
+          <ForkPreview {...forecast} validationMessage={validationMessage} />
+        </div>
+      </LanguageVersionContext>
+      <StaleWarning forecast={shown} />
+      <RepeatWarning forecast={shown} />
+    </ConfirmDialog>
   )
 }
 

@@ -1,9 +1,8 @@
 /** Shows the output and log lines of an execution's steps. */
 
-import { useEffect } from "react"
 import { apiPath } from "../../api"
 import { formatUtcTime } from "../../format"
-import { useQuery } from "../../live"
+import { usePolling, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/RevealScope"
 import { Empty, ProblemNote } from "../../components/basics"
@@ -30,11 +29,7 @@ function useLines(id: string, isLive: boolean, step?: string) {
     omitted: number
     missing?: { message: string }[]
   }>(`${apiPath("executions", id, "logs")}?${query}`, { gap_ms: 1000, by: useReader().get })
-  useEffect(() => {
-    if (!isLive) return
-    const timer = setInterval(reload, POLL_INTERVAL_MS)
-    return () => clearInterval(timer)
-  }, [isLive, reload])
+  usePolling(reload, POLL_INTERVAL_MS, isLive)
   const missing = (data?.missing ?? []).map(({ message }) => message).join(" ")
   return { lines: data?.lines, omitted: data?.omitted ?? 0, missing, error }
 }
@@ -51,7 +46,7 @@ export function Logs({
 }: {
   id: string
   isLive: boolean
-  onChoose: (step: string) => void
+  onChoose: (step: string, path?: number[]) => void
 }) {
   const { lines, omitted, missing, error } = useLines(id, isLive)
   if (!lines) return <ProblemNote problem={error} />
@@ -69,7 +64,7 @@ export function Logs({
         className="logs"
         rows={lines}
         id={idOf}
-        onOpen={({ step }) => onChoose(step)}
+        onOpen={({ step, path }) => onChoose(step, path)}
         head={
           <>
             <span role="columnheader">Time (UTC)</span>

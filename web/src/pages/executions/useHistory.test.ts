@@ -9,9 +9,9 @@ afterEach(() => void vi.useRealTimers())
 
 const event = (seq: number) => ({ seq, time: "", type: "step_completed" }) satisfies HistoryEvent
 
-test("events are complete although the node was away, and the execution has ended meanwhile", async () => {
+test("events are complete after the node was away, and after a finished execution has changed", async () => {
   vi.useFakeTimers()
-  const all = [event(1), event(2), event(3)]
+  const all = [event(1), event(2), event(3), event(4)]
   let isLive = true
   let isUnreachable = true
   let eventCount = 1
@@ -24,11 +24,13 @@ test("events are complete although the node was away, and the execution has ende
     isLive = false
     return new Response(`data: ${JSON.stringify(event(2))}\n\n`) // The stream omits the third event.
   })
+  let notify = () => {}
   let seen: number[] = []
   const stop = new AbortController()
   const reading = readHistory("x", {
     signal: stop.signal,
     isLive: () => isLive,
+    onChange: (listener) => ((notify = listener), () => {}),
     onEvents: (events) => (seen = events.map(({ seq }) => seq)),
   })
   await vi.advanceTimersByTimeAsync(1500)
@@ -36,6 +38,10 @@ test("events are complete although the node was away, and the execution has ende
   isUnreachable = false
   await vi.advanceTimersByTimeAsync(5000)
   expect(seen).toEqual([1, 2, 3])
+  eventCount = 4
+  notify()
+  await vi.advanceTimersByTimeAsync(1000)
+  expect(seen).toEqual([1, 2, 3, 4])
   stop.abort()
   await vi.advanceTimersByTimeAsync(2000)
   await reading

@@ -1,9 +1,9 @@
-/** Loads an execution's history, and then streams its new events. */
+/** Loads an execution's history, and then follows it: by its event stream while it runs, and else by the change feed. */
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, events as follow, type HistoryEvent } from "../../api"
 import { fromJson } from "../../json"
-import { useVisible } from "../../live"
+import { onChange, useVisible } from "../../live"
 import { mayReveal } from "../../masks/dataClasses"
 import { MaskedDataReader } from "../../masks/reader"
 
@@ -19,6 +19,8 @@ interface ReadHistoryOptions {
   signal: AbortSignal
   /** Returns undefined until the status is known. A finished execution can run again after a retry. */
   isLive: () => boolean | undefined
+  /** Subscribes to the changes of the cluster, any of which may have added events to a finished execution. */
+  onChange: (listener: () => void) => () => void
   /** Receives all events so far, and whether the latest ones came from the stream. */
   onEvents: (events: HistoryEvent[], isStreamed: boolean) => void
 }
@@ -29,7 +31,7 @@ interface ReadHistoryOptions {
  */
 export async function readHistory(
   id: string,
-  { signal, isLive, onEvents, reader = new MaskedDataReader() }: ReadHistoryOptions,
+  { signal, isLive, onChange, onEvents, reader = new MaskedDataReader() }: ReadHistoryOptions,
 ) {
   let shown: HistoryEvent[] = []
   let pending: HistoryEvent[] = []
@@ -47,7 +49,7 @@ export async function readHistory(
         `${apiPath("executions", id, "history")}?limit=${PAGE}&after=${after}`,
         signal,
       )
-      onEvents((shown = shown.concat(page.events)), false)
+      if (page.events.length) onEvents((shown = shown.concat(page.events)), false)
       after = page.next_after
     }
   }
@@ -62,18 +64,27 @@ export async function readHistory(
       pending.push(fromJson(data) as unknown as HistoryEvent)
     }
   }
-  for (let isLoaded = false; !signal.aborted && shown.length < EVENTS_MAX;) {
+  let wake = () => {}
+  const unsubscribe = onChange(() => wake())
+  signal.addEventListener("abort", () => wake())
+  while (!signal.aborted && shown.length < EVENTS_MAX) {
+    const change = new Promise<void>((resolve) => (wake = resolve))
     try {
-      if (!isLoaded) await load()
+      // If it ends during the request, or while the stream is down, its last events must still be fetched.
       const mayGrow = isLive() ?? true
-      isLoaded = !mayGrow // If it ends while the stream is down, its last events must be fetched.
-      if (mayGrow) await streamEvents()
+      await load()
+      if (isLive() ?? true) await streamEvents()
+      else if (!mayGrow) {
+        await Promise.all([change, pause(RETRY_MS)])
+        continue
+      }
     } catch {
       // The page's own query displays the error.
     }
     do await pause(RETRY_MS)
     while (isLive() === undefined && !signal.aborted)
   }
+  unsubscribe()
 }
 
 export function useHistory(
@@ -93,6 +104,7 @@ export function useHistory(
       reader,
       signal: stop.signal,
       isLive: () => live.current,
+      onChange,
       onEvents: (all, isStreamed) => {
         setEvents(all)
         if (isStreamed) onNewEvents()

@@ -1,6 +1,5 @@
 /** Shows the arguments and the result of one call. */
 
-import { useEffect } from "react"
 import { apiPath } from "../../../api"
 import { Collapsible, ProblemNote } from "../../../components/basics"
 import { JsonView } from "../../../components/JsonView"
@@ -17,12 +16,8 @@ interface CallValuesProps {
 
 export function CallValues({ execution, call, isOpen }: CallValuesProps) {
   const path = `${apiPath("executions", execution, "calls")}?${callsFrom(call.number, 1)}`
-  const { data, error, reload } = useQuery<CallPage>(path, { live: false, by: useReader().get })
+  const { data, error } = useQuery<CallPage>(path, { by: useReader().get })
   const found = data?.calls[0]
-  const isOutdated = !!found && (found.status !== call.status || found.finished_at !== call.finished_at)
-  useEffect(() => {
-    if (isOutdated) reload()
-  }, [isOutdated, call.status, reload])
   if (!found) return error ? <ProblemNote problem={error} /> : <p className="hint">Loading…</p>
   const title = found.status === "failed" && !isOpen ? "Error" : "Result"
   return (

@@ -11,9 +11,11 @@ export const isOpen = (status: StepStatus) => ["queued", "running", "waiting"].i
 export const stateOfCall = (states: StepStates, { step, number }: FunctionCall) =>
   states.get(keyOf(step, [number]))
 
-/** Return the calls that had been made when the history had these states. */
-export const callsSoFar = (calls: FunctionCall[], states: StepStates) =>
-  calls.slice(0, calls.findLastIndex((call) => stateOfCall(states, call)) + 1)
+/** Return the calls that had been made when the history had these states. A fork starts with the calls it inherits. */
+export function callsSoFar(calls: FunctionCall[], states: StepStates, createdAt = -Infinity) {
+  const isInherited = ({ finished_at }: FunctionCall) => !!finished_at && Date.parse(finished_at) < createdAt
+  return calls.slice(0, calls.findLastIndex((call) => stateOfCall(states, call) || isInherited(call)) + 1)
+}
 
 /**
  * Return the states with one for each call, as of `time`.
@@ -53,13 +55,39 @@ export function withCalls(states: StepStates, calls: FunctionCall[], time = Infi
   return next
 }
 
-/** Return the marks for the source: the lines of the open calls, and the line at which the function has failed. */
-export function lineMarks(functionStep: string, calls: FunctionCall[], states: StepStates) {
+/**
+ * Return the calls that the function makes in response to the results so far, and that the history does not show yet.
+ *
+ * The node shows the variables of a function that has received these results, so it already waits for those calls.
+ */
+function nextCalls(calls: FunctionCall[], allCalls: FunctionCall[], states: StepStates) {
+  let received = 0
+  for (const call of calls) {
+    const { status } = stateOfCall(states, call)!
+    if (call.status === (status === "outcome_unknown" ? "failed" : status))
+      received = Math.max(received, call.end_event ?? 0)
+  }
+  return allCalls
+    .slice(calls.length)
+    .filter(({ after_event, status }) => after_event <= received && status !== "registered")
+}
+
+/**
+ * Return the marks for the source: the lines at which the function waits, and the line at which it has failed.
+ *
+ * `calls` are those of `allCalls` that `states` has.
+ */
+export function lineMarks(
+  functionStep: string,
+  calls: FunctionCall[],
+  allCalls: FunctionCall[],
+  states: StepStates,
+) {
   const marks = new Map<string, LineMark>()
   for (const call of calls) if (isOpen(stateOfCall(states, call)!.status)) marks.set(call.location, "current")
   const own = states.get(functionStep)
-  // Between two calls, the function is still at the earlier one.
-  if (!marks.size && calls.length && own && isOpen(own.status)) marks.set(calls.at(-1)!.location, "current")
+  if (!own || own.status === "pending" || isOpen(own.status))
+    for (const call of nextCalls(calls, allCalls, states)) marks.set(call.location, "current")
   if (own?.status !== "failed" && !own?.waitsFor.startsWith("dead letter")) return marks
   const error = own.failures.at(-1)
   // A masked message has no location, so look for the call that had the same error.

@@ -24,6 +24,8 @@ export interface CallPage {
 }
 
 const PAGE = 500
+/** The events that remove calls or change ended ones, so that the list must be loaded again. */
+const REWRITES_CALLS = /_(retried|reopened|migrated|redriven|resolved|skipped)$/
 const NO_CALLS: FunctionCall[] = []
 
 /** Return the query that starts at call number `first`. */
@@ -47,15 +49,14 @@ export async function refreshCalls(known: FunctionCall[], fetchPage: (first: num
 }
 
 export function useCalls(id: string | undefined, events: HistoryEvent[]) {
-  // A retry removes the latest calls, so the list is then loaded again.
-  const retries = useMemo(() => events.filter(({ type }) => type === "execution_retried").length, [events])
+  const retries = useMemo(() => events.filter(({ type }) => REWRITES_CALLS.test(type)).length, [events])
   const by = useMemo(() => {
     let known = NO_CALLS
     return async <T>(path: string, signal?: AbortSignal) =>
       (known = await refreshCalls(known, (first) => get(`${path}&${callsFrom(first, PAGE)}`, signal))) as T
   }, [id, retries])
   const path = id ? `${apiPath("executions", id, "calls")}?values=0` : null
-  const { data = NO_CALLS, error, reload } = useQuery<FunctionCall[]>(path, { by, gap_ms: 300 })
+  const { data, error, reload } = useQuery<FunctionCall[]>(path, { by, gap_ms: 300 })
   useEffect(() => void reload(), [events, reload])
-  return { calls: data, error }
+  return { calls: data ?? NO_CALLS, isLoaded: !!data, error }
 }

@@ -5,9 +5,10 @@
 
 import { useEffect, useMemo, useState } from "react"
 import { apiPath } from "../../../api"
-import { count } from "../../../format"
+import { count, sentence } from "../../../format"
 import { useReader } from "../../../masks/RevealScope"
 import { ProblemNote } from "../../../components/basics"
+import { renderInlineCode } from "../../../components/inlineCode"
 import { keyOf } from "../replay"
 import { type RequestOutcome, useLatestRequest } from "./latestRequest"
 import type { ForkDryRun, StepInstance } from "./types"
@@ -15,6 +16,7 @@ import "./later.css"
 
 const DEBOUNCE_MS = 350
 const NAMED_MAX = 12
+const SUMMARY_LINES = 2 // The rows of the preview say the same.
 
 /**
  * Dry-run a fork. `body` must be a new function after each edit. `own` is the outcome for the current `body`, if
@@ -83,7 +85,7 @@ export function ForkPreview({ own, earlier, again, validationMessage }: ForkPrev
             title="Steps to run"
             total={shown.counts.runs}
             steps={shown.runs}
-            note={({ certain }) => certain === false && "may run"}
+            note={({ certain, expected }) => !certain && (expected ? "likely" : "may run")}
           />
           <Row
             title="Repeated writes"
@@ -94,7 +96,27 @@ export function ForkPreview({ own, earlier, again, validationMessage }: ForkPrev
           />
         </dl>
       )}
+      {shown?.lines.slice(SUMMARY_LINES).map((line) => (
+        <p key={line} className="hint">
+          {renderInlineCode(sentence(line))}
+        </p>
+      ))}
     </section>
+  )
+}
+
+/** Warns that the fork would reuse results that were computed from a value that it changes. */
+export function StaleWarning({ forecast }: { forecast: ForkDryRun | undefined }) {
+  const stale = forecast?.kept.filter((one) => one.stale?.length)
+  if (!forecast || !stale?.length) return null
+  const names = stale.slice(0, NAMED_MAX).map(({ step, path }) => keyOf(step, path))
+  const more = forecast.counts.stale - names.length
+  return (
+    <p className="note wait">
+      These steps used the old value of {[...new Set(stale.flatMap((one) => one.stale!))].join(", ")}, and do
+      not run again: {names.join(", ")}
+      {more > 0 && ` and ${count(more)} more`}. To apply your change to them, fork from an earlier point.
+    </p>
   )
 }
 

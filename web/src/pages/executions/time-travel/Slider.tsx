@@ -18,8 +18,8 @@ interface SliderProps {
   events: HistoryEvent[]
   /** The selected event, or undefined for the present. */
   seq: number | undefined
-  /** After a move by a whole step, `step` is the step that ended at the new event. */
-  onMove: (seq: number | undefined, step?: string) => void
+  /** After a move by a whole step, `ended` is the new event, at which a step ended. */
+  onMove: (seq: number | undefined, ended?: HistoryEvent) => void
   isLive: boolean
   timeTravel: TimeTravelResult
   onOrigin: (lineageQuery: LineageQuery) => void
@@ -32,11 +32,12 @@ export function Slider({ events, seq, onMove, isLive, timeTravel, onOrigin, chil
   const event =
     events[here - 1] ?? (timeTravel.stateAtEvent?.at === here ? timeTravel.stateAtEvent.event : undefined)
   const range = useRef<HTMLInputElement>(null)
-  const moveTo = (next: number, step?: string) => onMove(next >= last ? undefined : Math.max(next, 1), step)
+  const moveTo = (next: number, ended?: HistoryEvent) =>
+    onMove(next >= last ? undefined : Math.max(next, 1), ended)
   const move = (direction: 1 | -1, isWholeStep: boolean) => {
     if (!events.length) return
     const ended = isWholeStep ? nearestStepEnd(events, here, direction) : undefined
-    moveTo(isWholeStep ? (ended?.seq ?? (direction < 0 ? 1 : last)) : here + direction, ended?.step)
+    moveTo(isWholeStep ? (ended?.seq ?? (direction < 0 ? 1 : last)) : here + direction, ended)
   }
   useEffect(() => {
     const onKey = (pressed: KeyboardEvent) => {

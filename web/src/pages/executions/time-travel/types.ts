@@ -45,6 +45,7 @@ export interface StateAtEvent extends Execution {
   changed: ValueChange[]
   changed_more?: boolean
   step_values?: StepValues
+  iterations?: { results: (StepInstance & { result: Json })[]; total: number }
 }
 
 /** An expression to trace, with the event, iteration and step at which it is evaluated. */
@@ -85,8 +86,10 @@ export interface StepInstance {
 
 export interface ForkDryRun {
   kept: (StepInstance & { stale?: string[]; given?: boolean })[]
-  runs: (StepInstance & { certain?: boolean })[]
+  runs: (StepInstance & { certain?: boolean; expected?: boolean })[]
   writes_again: (StepInstance & { event: number | null; in_doubt?: boolean })[]
   /** The full counts, because the lists may be truncated. */
   counts: { kept: number; stale: number; runs: number; writes_again: number }
+  /** A line about the reused results, one about the steps to run, and then any notes. */
+  lines: string[]
 }

@@ -30,13 +30,6 @@ export interface TimeTravelResult {
 }
 
 /**
- * Return whether the recording is known to cover an event, based on the last computed state. A recording that was
- * complete then is assumed to continue.
- */
-export const isRecorded = ({ near, isUnrecorded }: TimeTravelResult, seq: number | undefined) =>
-  !!near && !!seq && !isUnrecorded && (seq <= near.last_event || near.last_event >= near.events)
-
-/**
  * Fetch the state at `target`. `edition` must change whenever the response could, such as when the execution is
  * retried or ends.
  */
