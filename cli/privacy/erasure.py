@@ -109,7 +109,7 @@ def erase_command(
 
 
 erasures_command: Final = CommandGroup(
-    "erasures", help="Track or withdraw erasures, and print or verify their receipts."
+    "erasures", help="Track, expedite or withdraw erasures, and print or verify their receipts."
 )
 
 
@@ -181,6 +181,26 @@ def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> No
     """
     erasure = call_node(addresses, lambda client: client.erasure.withdraw(erasure_id))
     report_result(f"{erasure.id} is withdrawn", asdict(erasure), as_json=as_json)
+
+
+@erasures_command.command("expedite")
+@click.argument("erasure_id", metavar="ID")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def expedite_command(erasure_id: str, yes: bool, addresses: list[str], as_json: bool) -> None:
+    """Terminate the executions that an erasure is waiting for, and erase their data now.
+
+    \b
+    Example:
+      thaiyyal-node privacy erasures expedite ID
+    """
+    confirm(
+        f"Terminate the executions that {erasure_id} is waiting for, and permanently erase their data?", yes
+    )
+    erasure = call_node(addresses, lambda client: client.erasure.expedite(erasure_id))
+    report_result(f"{erasure.id} no longer waits for executions", asdict(erasure), as_json=as_json)
 
 
 @erasures_command.command("receipt")
@@ -306,7 +326,10 @@ def _show(erasure: Erasure, *, as_json: bool) -> None:
         lines.append(
             f"destroy the disks of these nodes, which were removed before their scrub: {', '.join(removed)}"
         )
-    _print_lines(lines + _waits(erasure))
+    running = [
+        f"- execution {id}" for each in erasure.waits_for if each.kind == "executions" for id in each.names
+    ]
+    _print_lines(lines + _waits(erasure) + running)
     if erasure.erased_at and not (erasure.erased.executions or erasure.erased.items or erasure.erased.values):
         note(
             "no classified data has this subject, or it was already erased; search for it with: "

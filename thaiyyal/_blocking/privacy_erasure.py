@@ -114,6 +114,10 @@ class SyncErasure(BlockingCalls):
         """Withdraw an erasure. This fails with `conflict` once it has erased or terminated anything."""
         return self._wait(self._calls.withdraw(erasure_id))
 
+    def expedite(self, erasure_id: str) -> Erasure:
+        """Terminate the executions that an erasure is waiting for, as `erase(now=True)` does."""
+        return self._wait(self._calls.expedite(erasure_id))
+
     def scrub(self) -> Scrub:
         """Start removing erased and replaced data from every voter's disk, in the background."""
         return self._wait(self._calls.scrub())

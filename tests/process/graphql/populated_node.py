@@ -454,7 +454,7 @@ class TenantScenario:
             do("putClass", name=name, keep_s=86400 * 30, about="Accounts.")
         do("putClass", name="payment", keep_s=86400, dry_run=True)
         do("deleteClass", name="gone")
-        for email in (EMAIL, "bob@example.org"):
+        for email in (EMAIL, "bob@example.org", "a@example.org"):
             inputs = {"email": email, "iban": IBAN}
             ids[email] = self.owner.route(
                 "startExecution", workflow_id="marked", inputs=inputs, wait_s=30
@@ -471,7 +471,7 @@ class TenantScenario:
         do("eraseSubject", subject=EMAIL, dry_run=True)
         ids["erasure"] = do("eraseSubject", subject="bob@example.org", why="he asked", now=True)["id"]
         do("withdrawErasure", id=do("eraseSubject", subject="cy@example.org", why="by mistake")["id"])
-        do("eraseSubject", subject="a@example.org", why="she asked")
+        do("expediteErasure", id=do("eraseSubject", subject="a@example.org", why="she asked")["id"])
 
     def access(self) -> None:
         do, ids = self.do, self.ids

@@ -269,6 +269,10 @@ class ErasureCalls:
         """Withdraw an erasure. This fails with `conflict` once it has erased or terminated anything."""
         return decode(Erasure, await self._call("POST", f"{_path('erasures', erasure_id)}/withdraw"))
 
+    async def expedite(self, erasure_id: str) -> Erasure:
+        """Terminate the executions that an erasure is waiting for, as `erase(now=True)` does."""
+        return decode(Erasure, await self._call("POST", f"{_path('erasures', erasure_id)}/expedite"))
+
     async def scrub(self) -> Scrub:
         """Start removing erased and replaced data from every voter's disk, in the background."""
         response = await self._call("POST", "/v1/data:scrub")

@@ -346,6 +346,21 @@ async def withdraw_erasure(call: Call) -> AnyReply:
     )
 
 
+@Route(
+    "POST /v1/data/erasures/{id}/expedite",
+    "expediteErasure",
+    Permission.DATA_ERASE,
+    {200: ErasureView},
+    problems=_DELETIONS,
+    row="erasures id",
+)
+async def expedite_erasure(call: Call) -> AnyReply:
+    """Terminate the executions that an erasure is waiting for, then erase their data and scrub the disks."""
+    return Reply(
+        as_json(await call.call_leader(q.ExpediteErasureMutation(call.caller.tenant, _erasure_number(call))))
+    )
+
+
 def _erasure_number(call: Call) -> int:
     call.query()
     found = _ERASURE_ID.fullmatch(call.parameters["id"])

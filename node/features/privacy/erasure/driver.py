@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.caller import NODE_SUBJECT, Caller
 from node.coordinator.interface.state import Execution
 from node.errors import Conflict, NotFound
+from node.feature_levels import LEVEL_0_24
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.receipts import build_receipt, sign_receipt, summary_of
@@ -40,7 +41,7 @@ _LATE_START_WINDOW_S: Final = 3600.0
 
 Otherwise, the erasure of a data subject with frequent new executions would never finish.
 """
-_HOLDS_NAMED_MAX: Final = 10
+_NAMED_MAX: Final = 10
 
 
 class _LastCheck(NamedTuple):
@@ -159,12 +160,14 @@ class ErasureDriver:
         return min(ends, default=x.created_at + wait_s)
 
     def _blockers(self, erasure: Erasure, survey: ErasureSurvey) -> ErasureBlockers:
+        named = survey.live[:_NAMED_MAX] if self._leader.state.level >= LEVEL_0_24 else []
         return ErasureBlockers(
             len(survey.live),
             max([self._deadline(erasure, x) for x, _ in survey.live], default=0.0),
             len(survey.held),
-            tuple(sorted(survey.holds)[:_HOLDS_NAMED_MAX]),
+            tuple(sorted(survey.holds)[:_NAMED_MAX]),
             0 if erasure.takes_shared else survey.found.shared,
+            tuple([x.id for x, _ in named]),
         )
 
     async def _finish(self, key: ErasureKey, erasure: Erasure) -> None:

@@ -15,7 +15,8 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import RECOVERY, acting_as, current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.errors import NotFound, Overloaded
+from node.errors import Conflict, NotFound, Overloaded
+from node.feature_levels import LEVEL_0_24
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.obstacles import ObstacleFinder
 from node.features.privacy.erasure.responses import DataClasses, DataClassView, ViewObject, view_object
@@ -301,6 +302,23 @@ class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
         await leader.commands.propose(c.WithdrawErasure(self.tenant, self.number))
+        return _erasure(leader, self.tenant, self.number)
+
+
+class ExpediteErasureMutation(Mutation[ViewObject], frozen=True, tag=730):
+    """Stops an erasure from waiting for live executions. Raises NotFound, or Conflict if it is no longer open."""
+
+    feature_level = LEVEL_0_24
+    allowed_callers = "any node"
+    tenant: str
+    number: int
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        try:
+            await leader.commands.propose(c.ExpediteErasure(self.tenant, self.number))
+        except Conflict:
+            if not in_doubt:
+                raise
         return _erasure(leader, self.tenant, self.number)
 
 

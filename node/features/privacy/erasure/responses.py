@@ -122,7 +122,9 @@ class ErasureWait(Struct, frozen=True, kw_only=True):
 
     kind: WaitKind
     text: Annotated[str, Doc("A human-readable description that completes the phrase `waits for`.")]
-    names: Annotated[list[str], Doc("The names of the legal holds, nodes or partitions.")]
+    names: Annotated[
+        list[str], Doc("The legal holds, nodes or partitions, or the IDs of up to 10 executions.")
+    ]
     until: Timestamp | None
 
 

@@ -68,6 +68,7 @@ class ErasureBlockers(Struct, array_like=True, frozen=True):
     held: int = 0  # executions and key-value entries under legal hold
     holds: tuple[str, ...] = ()  # the names of the first few legal holds
     shared: int = 0  # rows about other people too, which it may not erase
+    executions: tuple[str, ...] = ()  # the IDs of the oldest few live executions
 
 
 class Erasure(Struct, array_like=True, frozen=True):

@@ -24,7 +24,7 @@ from node.coordinator.interface.tables import (
     Refusal,
     check_unreferenced,
 )
-from node.feature_levels import DATA_SUBJECTS_LEVEL
+from node.feature_levels import DATA_SUBJECTS_LEVEL, LEVEL_0_24
 from node.features.privacy.erasure.item_rows import (
     ITEM_LOOKUP_COST,
     ROWS_PER_BATCH,
@@ -274,15 +274,11 @@ class RequestErasure(Command, frozen=True, tag=186):
             )
         if erasure.status == OPEN:
             erasures[key] = replace(
-                erasure,
+                _expedited(context, erasure) if self.is_now else erasure,
                 key=self.key,
-                now_at=context.now if self.is_now else erasure.now_at,
                 takes_shared=erasure.takes_shared or self.takes_shared,
                 left=ErasureBlockers(),  # do not report blockers that no longer apply
             )
-            scrubs = SCRUBS.of(context.state)
-            if self.is_now and erasure.gone.rows and scrubs.last.due:
-                scrubs.schedule(context.now)
         return self.number
 
     def _enforce_limits(self, state: State) -> None:
@@ -300,6 +296,14 @@ class RequestErasure(Command, frozen=True, tag=186):
     def audit_description(self) -> AuditDescription:
         how = [word for word, is_so in (("now", self.is_now), ("shared", self.takes_shared)) if is_so]
         return AuditDescription("eraseSubject", f"er-{self.number}", ", ".join(how))
+
+
+def _expedited(context: ApplyContext, erasure: Erasure) -> Erasure:
+    """Return the erasure with its deadline set to now, and schedule the scrub of the data that it has erased."""
+    scrubs = SCRUBS.of(context.state)
+    if erasure.gone.rows and scrubs.last.due:
+        scrubs.schedule(context.now)
+    return replace(erasure, now_at=context.now, left=ErasureBlockers())
 
 
 def erasure_number_for(state: State, tenant: str, subject: bytes, key: str) -> int:
@@ -342,6 +346,18 @@ class WithdrawErasure(_ErasureCommand, frozen=True, tag=187):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("withdrawErasure", f"er-{self.number}")
+
+
+class ExpediteErasure(_ErasureCommand, frozen=True, tag=730):
+    """Makes an open erasure terminate the executions that it waits for, as a request with `is_now` does."""
+
+    feature_level = LEVEL_0_24
+
+    def apply(self, context: ApplyContext) -> None:
+        self._store(context.state, _expedited(context, self._erasure(context.state, OPEN)))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("expediteErasure", f"er-{self.number}")
 
 
 class EraseKeyRows(_ErasureCommand, InternalCommand, frozen=True, tag=188):

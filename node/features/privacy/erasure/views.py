@@ -142,7 +142,7 @@ def _waits(erasure: Erasure) -> list[ErasureWait]:
             f"{blockers.live} running execution{'s' * (blockers.live > 1)}, until "
             f"{_format_minute(blockers.until)} at the latest"
         )
-        waits.append(_wait("executions", text, until=blockers.until))
+        waits.append(_wait("executions", text, blockers.executions, until=blockers.until))
     if blockers.shared and not erasure.takes_shared:
         waits.append(_wait("shared", "a request with --shared, because new data is also about other people"))
     return waits

@@ -131,6 +131,25 @@ def test_executions_under_legal_hold_stay_masked_in_the_history_until_it_is_rele
     eventually(lambda: are_gone(*held), what="retention", every_s=0.3)
 
 
+def test_an_erasure_names_the_execution_that_it_waits_for_and_can_be_expedited(admin, data):
+    eve = "xyzzy-eve@example.org"
+    running, other = [admin.start(WAITS, {"email": each}) for each in (eve, "zoe@example.org")]
+    id = admin.post("/v1/data/erasures", subject=eve, why="request")["id"]
+    [wait] = admin.soon(f"/v1/data/erasures/{id}", "waits_for")
+    assert (wait["kind"], wait["names"]) == ("executions", [running["id"]])
+    assert running["id"] in data(f"erasures show {id}")
+    with pytest.raises(Refused, match="403"):
+        admin.with_role("operator").post(f"/v1/data/erasures/{id}/expedite")
+    data(f"erasures expedite {id}", 2)
+    assert json.loads(data(f"erasures expedite {id} --yes --json"))["now"]
+    assert admin.ended(running)["error"]["code"] == "erased"
+    assert admin.soon(f"/v1/data/erasures/{id}", "receipt")
+    with pytest.raises(Refused, match="409"):
+        admin.post(f"/v1/data/erasures/{id}/expedite")
+    admin.post(f"/v1/executions/{other['id']}/signals/go")
+    assert admin.ended(other)["status"] == "completed"
+
+
 def test_shortening_retention_reports_the_affected_data_and_a_class_in_use_stays(admin, data):
     data("class put salary --about pay")
     admin.register("pays", flow(step("a", "now", {"class": "salary"})))

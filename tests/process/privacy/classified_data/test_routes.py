@@ -211,6 +211,7 @@ createApiToken recoverAccess listApiTokens revokeApiToken listQuotas setQuota li
 confirmApiToken confirmGrant putFailureHandler deleteFailureHandler
 validateWorkflow getRoot getConsoleFile followChanges listDrafts getDraft putDraft discardDraft listClasses putClass
 deleteClass listHolds putHold releaseHold eraseSubject listErasures getErasure withdrawErasure scrubDisks getScrub
+expediteErasure
 deleteValue getLogin beginDeviceLogin finishDeviceLogin beginBrowserLogin finishBrowserLogin renewLogin endLogin
 getMarks putMarks deleteMarks getWorkflowData getCluster listMembers drainMember pauseMember removeMember
 resealExecutions answerReview listReview exportReport getReport listStandards getAuditStatus proveAuditRecord sealAudit
