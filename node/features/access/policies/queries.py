@@ -56,6 +56,7 @@ from node.feature_levels import (
 )
 from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
+from node.features.access.policies.token_names import check_token_exists
 from node.tenants import key_of
 
 if TYPE_CHECKING:
@@ -383,7 +384,7 @@ class ListGrants(Query[list[GrantView]], frozen=True, tag=4):
 class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
     """Grant a temporary role to `who`, or to the caller if that is empty.
 
-    Raises `AgreementNeeded` if the caller may not grant it without approval.
+    Raises `AgreementNeeded` if the caller may not grant it without approval, and `RequestInvalid` for an unknown token.
     """
 
     feature_level = ACCESS_POLICIES_LEVEL
@@ -402,6 +403,7 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
             raise NotFound("a node cannot request a role for itself")
         now = leader.cluster_clock.now()
         until = now + min(self.for_s, GRANT_S_MAX)
+        check_token_exists(leader, caller, self.who)
         if caller.method != RECOVERY:
             self._check_approved(leader, caller, until)
         who = self.who or login_of(caller.subject)
@@ -561,6 +563,7 @@ class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
                     everywhere=everywhere,
                     login_at=token.created_at,
                 )
+        check_token_exists(leader, requester, self.who)
         kind, between, _ = self.who.partition(":")
         if kind == "local":
             return replace(known, subject=self.who, role="admin", method="local", everywhere=True)
