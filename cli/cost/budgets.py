@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
 
@@ -13,12 +12,12 @@ import click
 from cli.analytics.formatting import NO_VALUE, minute_text, print_line, print_list, share_text
 from cli.command_registry import CommandGroup
 from cli.common.approval_options import change_request_options
-from cli.common.node_calls import FAIL_FAST, call_node
+from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.cost.report import TENANT_VARIABLE
 from cli.ui.output import age_text, count_text, note, one_line, print_json, range_text
 from thaiyyal.api import cost
-from thaiyyal.client import Client, ClientError
+from thaiyyal.client import Client
 
 Budget = Mapping[str, Any]
 
@@ -26,7 +25,7 @@ _NONE: Final = "none"
 _AMOUNT: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
 _SHARE: Final = re.compile(r"([0-9]{0,3}\.?[0-9]{1,6})\s*(%?)")
 _ACTION_TEXTS: Final = {
-    "hold": "new executions are held",
+    "hold": "new executions are queued",
     "refuse": "new executions are refused",
     "nothing": "executions continue",
 }
@@ -158,8 +157,6 @@ def budget_command(
                 print_line("")
             _print_budget(budget)
     _print_problems(budgets)
-    if amounts and workflow is None:
-        _warn_if_tenant_inactive(addresses, budgets[0])
 
 
 @group.command("delete")
@@ -207,7 +204,17 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
             )
         )
     else:
-        headings = ("BUDGET", "STATE", "SPENT", "AMOUNT", "CURRENCY", "PART", "THEN", "HELD", "USED UP (UTC)")
+        headings = (
+            "BUDGET",
+            "STATE",
+            "SPENT",
+            "AMOUNT",
+            "CURRENCY",
+            "PART",
+            "THEN",
+            "QUEUED",
+            "USED UP (UTC)",
+        )
         print_list(
             headings, list(map(_cells, budgets)), left=(0, 1, 4, 6, 8), drops=("CURRENCY", "PART", "THEN")
         )
@@ -242,7 +249,7 @@ def _remove(addresses: list[str], budget: Budget, *, as_json: bool) -> None:
     call_node(addresses, lambda client: client.cost.delete_budget(tenant, period, workflow=workflow))
     if as_json:
         print_json(cost.as_json([budget]))
-    held = f"; it held {count_text(budget['held'], 'execution')}" if budget["held"] else ""
+    held = f"; it had queued {count_text(budget['held'], 'execution')}" if budget["held"] else ""
     note(f"the budget {budget['id']} is removed{held}")
 
 
@@ -311,7 +318,7 @@ def _print_budget(budget: Budget) -> None:
     but = f", except those of priority {passes}{' and above' * (passes < 9)}" if passes else ""
     print_line(f"then      {_ACTION_TEXTS[budget['then']]}{but * (budget['then'] != 'nothing')}")
     if budget["held"]:
-        print_line(f"holds     {count_text(budget['held'], 'execution')}")
+        print_line(f"queued    {count_text(budget['held'], 'execution')}")
     if running := budget.get("under_way"):
         end = running["expected_end"]
         until = f"; the last is expected to end {range_text(end['earliest'], end['latest'])}" if end else ""
@@ -324,21 +331,6 @@ def _print_budget(budget: Budget) -> None:
                 f"alerted   {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}"
             )
     print_line(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
-
-
-def _warn_if_tenant_inactive(addresses: list[str], budget: Budget) -> None:
-    """Warn if a new budget's tenant has no recent usage.
-
-    Any name is a valid tenant, so a budget for a misspelled one is accepted and has no effect.
-    """
-    if budget["revision"] > 1 or budget["spent"]:
-        return
-    tenant = budget["tenant"]
-    with suppress(ClientError):  # The budget is already saved, even if this check fails.
-        if not call_node(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=FAIL_FAST)[
-            "usage"
-        ]:
-            note(one_line(f"tenant {tenant} has no recent executions; check the spelling"))
 
 
 def _print_problems(budgets: Sequence[Budget]) -> None:

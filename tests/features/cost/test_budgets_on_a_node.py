@@ -38,6 +38,8 @@ WAITS_AND_BUYS = {
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
     with embedded_node(tmp_path_factory.mktemp("budgets") / "n", *LOAD) as running:
+        for tenant in ("early", "far", "bad", "delete"):
+            running.request("POST", "/v1/access/tokens", {"name": "ann", "role": "viewer", "tenant": tenant})
         unpriced = running.request("PUT", f"{BUDGETS}/early:day", {"amount": "1"})
         assert (unpriced["state"], unpriced["spent"], unpriced["currency"]) == ("unpriced", None, None)
         running.request("PUT", "/v1/cost/prices", PRICES)
@@ -93,13 +95,18 @@ def test_the_commands_manage_budgets_and_raising_one_releases_executions(served)
     assert refused(served, "GET", f"{BUDGETS}/delete:day")[0] == 404
 
 
-def test_a_tenant_that_has_run_nothing_gets_a_spelling_warning(served, monkeypatch):
+def test_a_budget_for_an_unknown_tenant_is_refused_with_the_nearest_name(served, monkeypatch):
     ann = Person(served, "lab")
     ann.do("POST", "/v1/executions", {"workflow": workflow("1"), "wait_s": 20})
     assert cost(served, "budgets lba") == transcribed("lba")
-    warning = cost(served, "budget lba --month 10").splitlines()[-1]
-    assert warning == transcribed("lba")
-    assert warning.replace("lba", "lab") not in cost(served, "budget lab --month 10")
+    for typo, meant in ("lba", "'lab'"), ("defualt", "'default'"):
+        status, problem, _ = refused(served, "PUT", f"{BUDGETS}/{typo}:month", {"amount": "10"})
+        assert (status, meant in problem["detail"]) == (400, True)
+    done = run_cli("cost", "budgets", "set", "zzz", "--month", "10", node=served)
+    assert done.returncode
+    assert done.stderr == transcribed("zzz")
+    assert served.request("GET", f"{BUDGETS}?tenant=lba")["items"] == []
+    cost(served, "budget lab --month 10")
     ann.do("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})
     assert cost(served, "--tenant lab").startswith("lab\t(no id)\t0.400\t")
     monkeypatch.setenv("THAIYYAL_TENANT", "lab")
@@ -200,7 +207,7 @@ def test_bad_input_is_refused_and_named(served, id, body, said):
 
 
 async def test_an_approver_sees_what_a_change_replaces(tmp_path):
-    path = f"{BUDGETS}/shop:day"
+    path = f"{BUDGETS}/default:day"
     rule = '@id("two") @agree("1 of role:admin") forbid (principal, action == Action::"cluster:admin", resource);'
     async with approvals_node(tmp_path) as it:
         assert (await request_as(it, "ada admins-everywhere", "PUT", path, {"amount": "1", "warn": 0.5}))[

@@ -87,6 +87,7 @@ def test_a_budget_update_retains_omitted_fields_and_clears_those_set_to_none(cli
 def test_the_client_fetches_all_pages_of_budgets(client, monkeypatch):
     monkeypatch.setattr("thaiyyal.api.cost._PAGE_SIZE", "2")
     for tenant in "abc":
+        client.access.create_token("ann", role="viewer", tenant=tenant)
         client.cost.put_budget(tenant, "day", 5)
     assert [each["id"] for each in client.cost.budgets(all_tenants=True)] == ["a:day", "b:day", "c:day"]
     assert [each["id"] for each in client.cost.budgets("b")] == ["b:day"]
@@ -98,6 +99,7 @@ def test_sizes_are_those_of_steps_or_of_nodes(client):
 
 
 def test_prices_and_budgets_are_audited_at_cluster_level(served, client):
+    client.access.create_token("ann", role="viewer", tenant="audited")
     client.cost.put_budget("audited", "day", 5)
     client.cost.delete_budget("audited", "day")
     for action in ("setPrices", "putBudget", "deleteBudget"):

@@ -88,7 +88,7 @@ class WaitingExecutionIndex(ExecutionIndex):
 
 
 class BudgetWaits(WaitExplainer):
-    """Explains the executions that an exhausted budget holds or rejects."""
+    """Explains the executions that an exhausted budget queues or rejects."""
 
     def explain_gate(self, state: State, x: Execution, now: float) -> tuple[str, str] | None:
         if x.gate != Gate.BUDGET:
@@ -99,15 +99,13 @@ class BudgetWaits(WaitExplainer):
         names = " and ".join(budget_id(key) for key, _ in stopping)
         which = f"the budget {names} is" if len(stopping) == 1 else f"the budgets {names} are"
         until = stopping[0][1].until
-        text = (
-            f"{which} used up: the execution is held until {format_utc(until)}, in {format_span(until - now)}"
-        )
+        text = f"{which} used up: the execution is queued until {format_utc(until)}, in {format_span(until - now)}"
         return text, "an admin of the cluster can raise it: " + "; ".join(
             raise_budget_command(key) for key, _ in stopping
         )
 
     def stall_of(self, x: Execution, attempt: Attempt | None) -> str:
-        return "is held by a budget" if x.gate == Gate.BUDGET else ""
+        return "is queued by a budget" if x.gate == Gate.BUDGET else ""
 
     async def start_blockers(self, state: State, now: float) -> list[StartBlocker]:
         found = []
@@ -117,7 +115,7 @@ class BudgetWaits(WaitExplainer):
             if terms.then == "nothing" or budget.status_at(now) != "used_up":
                 continue
             which = "" if terms.except_priority is None else f" below priority {terms.except_priority}"
-            effect = "held" if terms.then == "hold" else "rejected"
+            effect = "queued" if terms.then == "hold" else "rejected"
             text = (
                 f"the budget {budget_id(key)} is used up, so new executions{which} are {effect} "
                 f"until {format_utc(budget.until)}"

@@ -9,7 +9,7 @@ from typing import Any, Final
 from node.features.cost.budgets.table import NOTICE_INPUTS, BudgetKey, BudgetNotice, BudgetTerms, budget_id
 
 _ACTION_TEXTS: Final = {
-    "hold": "New executions are held",
+    "hold": "New executions are queued",
     "refuse": "New executions are rejected",
     "nothing": "Executions continue",
 }

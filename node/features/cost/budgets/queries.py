@@ -29,6 +29,7 @@ from node.features.cost.budgets.spending import (
     spent_in,
 )
 from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetTerms, budget_id
+from node.features.cost.budgets.tenant_check import check_tenant_exists
 from node.features.cost.money import format_fixed_point
 from node.features.cost.pricing import currency_of
 
@@ -108,6 +109,8 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
         elif "amount" not in self.named:
             text = f"amount: is required, because the budget {budget_id(self.key)} does not exist yet"
             raise RequestInvalid(text, code="missing_field", status=400)
+        else:
+            await check_tenant_exists(leader, self.key[0])
         if terms.notify and "notify" in self.named:
             with acting_as(None):
                 sample_input = sample_notice_inputs(self.key, terms)
