@@ -297,7 +297,7 @@ def _type_named(addresses: list[str], name: str) -> ConnectionType:
 def _users(connection: StoredConnection) -> list[str]:
     by = connection.used_by
     others = [f"{by['others']} more"] * bool(by["others"])
-    return [*by["workflows"], *(f"schedule {name}" for name in by["schedules"]), *others]
+    return [*by["workflows"], *(f"trigger {name}" for name in by["schedules"]), *others]
 
 
 def _error(connection: StoredConnection) -> str:

@@ -224,7 +224,7 @@ def _check_complete(built: BuiltWorkflow, missing: Sequence[MissingRequirement])
             problems=problems,
         )
     if missing:
-        advice = "Create what is missing, or set `despite_lacks`; executions will fail until it exists."
+        advice = "Create what is missing, and try again."
         raise _conflict_error("the workflow would not be able to run", [each.why for each in missing], advice)
 
 
