@@ -120,7 +120,7 @@ def test_rows_add_up_to_the_api_total_for_every_grouping(admin: Page) -> None:
     assert round(sum(Decimal(row["BilledCost"]) for row in bill), 2) == total
 
 
-def test_a_budget_pauses_an_execution_and_resumes_it_when_raised(admin: Page, served: NodeProcess) -> None:
+def test_a_budget_queues_an_execution_and_starts_it_when_raised(admin: Page, served: NodeProcess) -> None:
     page, mouse = admin, Mouse(admin)
     page.goto("/#/cost?tab=budgets&tenant=default")
     expect(page.locator(".empty")).to_contain_text("has no budgets")
@@ -136,7 +136,7 @@ def test_a_budget_pauses_an_execution_and_resumes_it_when_raised(admin: Page, se
         held = client.start(workflow_id="summarise").id
     page.goto(f"/#/executions/{held}")
     page.get_by_role("link", name="View budgets").click()
-    expect(fact(card, "Paused")).to_have_text("1 execution")
+    expect(fact(card, "Queued")).to_have_text("1 execution")
     check_page(page)
     mouse.press("Edit default:month:summarise")
     mouse.write("Amount", "123456789.123456789\n")

@@ -89,7 +89,7 @@ def test_the_form_previews_scheduled_times_and_shows_errors_beside_their_fields(
     expect(expression).to_have_accessible_description(re.compile("hour must be 0 to 23"))
     expression.fill("30 2 29 2 *")
     following = stranger.get_by_label("Next runs")
-    expect(following).to_contain_text(re.compile(r"29 Feb( \d+)? 02:30"))
+    expect(following).to_contain_text(re.compile(r"29 Feb( \d+)? 01:30 \(02:30 Europe/Berlin\)"))
 
     stranger.get_by_role("link", name="Executions").first.click()  # input survives navigation
     stranger.go_back()

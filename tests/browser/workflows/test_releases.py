@@ -337,7 +337,7 @@ def test_a_migration_proposes_no_rolled_back_version_and_can_be_stopped(people: 
         press(page, "Migrate executions…")
         expect(page.get_by_role("button", name="Dry run")).to_be_disabled()
         page.get_by_label("To", exact=True).select_option("2")
-        for button in "Dry run", "Migrate", "Stop migration":
+        for button in "Dry run", "Migrate", "Stop migration…", "Stop migration":
             press(page, button)
         expect(page.get_by_role("dialog").locator(".note")).to_have_text("otto has stopped it")
         expect(fact(page, "Migrated")).to_have_text("0 of 1")

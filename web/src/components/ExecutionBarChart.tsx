@@ -1,6 +1,6 @@
 /** A small bar chart of started executions over time, with failures overlaid. */
 
-import { formatUtcTime } from "../format"
+import { formatTime } from "../format"
 
 export interface Statistics {
   since: string
@@ -42,7 +42,7 @@ export function ExecutionBarChart({ statistics, label }: { statistics: Statistic
         const [all, bad] = [scaled(count), scaled(failed[part])]
         return (
           <g key={part}>
-            <title>{`${formatUtcTime(Date.parse(since) + part * part_s * 1000).slice(0, 19)}: ${count} started, ${failed[part]} failed`}</title>
+            <title>{`${formatTime(Date.parse(since) + part * part_s * 1000)}: ${count} started, ${failed[part]} failed`}</title>
             <rect className="ground" x={part * 4} width={4} height={HEIGHT} />
             <rect className="base" x={part * 4} y={HEIGHT - 1} width={4} height={1} />
             <rect className="all" x={part * 4} y={HEIGHT - all} width={3} height={all} />

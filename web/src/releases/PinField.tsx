@@ -17,7 +17,8 @@ const getAllVersions = allPages(get, { field: "next_before", parameter: "before"
 
 /** Load every version of a workflow, for a picker. Nothing is loaded while `id` is null. */
 export const useAllVersions = (id: string | null) =>
-  useQuery<Versions>(id === null ? null : versionsUrl(id), { live: false, by: getAllVersions }).data?.versions
+  useQuery<Versions>(id === null ? null : versionsUrl(id), { gap_ms: 5000, by: getAllVersions }).data
+    ?.versions
 
 export const versionOptions = (known: Labels | undefined, versions: Workflow[]) =>
   versions.map((one): [string, string] => {
@@ -27,7 +28,7 @@ export const versionOptions = (known: Labels | undefined, versions: Workflow[]) 
 
 /** Selects a version. The value is a version number, a label, or "" for the live version. */
 export function PinField({ id, ...field }: { id: string } & Omit<SelectFieldProps, "options" | "label">) {
-  const { data: known } = useQuery<Labels>(apiPath("workflows", id, "labels"), { live: false })
+  const { data: known } = useQuery<Labels>(apiPath("workflows", id, "labels"))
   const versions = useAllVersions(id)
   const live = known && labelOf(known)
   const options: [string, string][] = [

@@ -4,7 +4,8 @@ import { useState } from "react"
 import { apiPath, post, send } from "../../api"
 import { ago, duration, formatUtcTime, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { runWithToast, Dialog, Empty, ProblemNote } from "../../components/basics"
+import { Dialog, Empty, ProblemNote } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
 import { Count, Table } from "../../components/Table"
@@ -28,7 +29,7 @@ const describeScope = ({ rules, workflows }: Grant) =>
 const idOf = ({ id }: Grant) => id
 
 export function Grants({ onCreate }: { onCreate: () => void }) {
-  const { data, error, reload } = useQuery<{ grants: Grant[] }>("/v1/access/grants")
+  const { data, error } = useQuery<{ grants: Grant[] }>("/v1/access/grants")
   const now = useNow(10_000)
   const grants = data?.grants ?? NONE
   if (data && !grants.length)
@@ -82,23 +83,29 @@ export function Grants({ onCreate }: { onCreate: () => void }) {
             <span role="gridcell">{grant.used_at ? ago(grant.used_at, now) : "never"}</span>
             <span role="gridcell" title={formatUtcTime(grant.until)}>
               {grant.suspended ? (
-                <Suspended kind="grants" id={grant.id} name={grant.who} onConfirmed={reload} />
+                <Suspended kind="grants" id={grant.id} name={grant.who} />
               ) : (
                 `in ${duration(Math.max(0, ms(grant.until) - now))}`
               )}
             </span>
             <span role="gridcell">
-              <button
+              <ActionButton
                 className="link"
                 aria-label={`Revoke the grant of ${grant.who}`}
-                onClick={() =>
-                  void runWithToast("Grant revoked", () =>
-                    send("DELETE", apiPath("access", "grants", grant.id)),
-                  ).then(reload)
-                }
+                work={() => send("DELETE", apiPath("access", "grants", grant.id))}
+                done="Grant revoked"
+                confirm={{
+                  title: `Revoke the grant of ${grant.who}`,
+                  button: "Revoke grant",
+                  children: (
+                    <p>
+                      {grant.who} immediately loses the access that this grant gives. This cannot be undone.
+                    </p>
+                  ),
+                }}
               >
-                Revoke
-              </button>
+                Revoke…
+              </ActionButton>
             </span>
           </>
         )}

@@ -3,7 +3,7 @@
 import { type SubmitEvent, useState } from "react"
 import { useQuery } from "../../live"
 import { useDataClasses } from "../../masks/dataClasses"
-import { Collapsible, ProblemNote } from "../../components/basics"
+import { Collapsible, ProblemNote, renderInlineCode } from "../../components/basics"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { formatTime } from "../../format"
 import { updateQueryParams, useRoute } from "../../route"
@@ -151,7 +151,7 @@ function CheckResult({ params }: { params: CheckParams }) {
         <i aria-hidden="true" />
         {RESULT_LABELS[data.answer]}
       </span>
-      <p>{params.step ? explainStepResult(data) : explainResult(data)}</p>
+      <p>{renderInlineCode(params.step ? explainStepResult(data) : explainResult(data))}</p>
       {!params.step && (
         <p className="hint">
           <span title={data.who}>{nameOf(data.who)}</span> has{" "}
@@ -160,7 +160,7 @@ function CheckResult({ params }: { params: CheckParams }) {
       )}
       {data.notes?.map((note) => (
         <p key={note} className="hint">
-          {note.replaceAll("`", "")}
+          {renderInlineCode(note)}
         </p>
       ))}
       {data.grants.map((grant) => (

@@ -6,7 +6,7 @@ import { withConsent } from "../../consent"
 import { count, duration, formatTime, pluralize } from "../../format"
 import { describeOperation } from "../../operationNames"
 import { useQuery } from "../../live"
-import { Collapsible, ProblemNote } from "../../components/basics"
+import { Collapsible, ProblemNote, renderInlineCode } from "../../components/basics"
 import { TextChanges } from "../../components/diff/Changes"
 import { Form } from "../../components/Form"
 import { TextArea } from "../../components/fields/TextArea"
@@ -175,7 +175,7 @@ function PolicyEditor({ scope, latest }: { scope: Scope; latest: PolicyDocument 
                       Line {line}
                     </button>
                   )}{" "}
-                  {message}
+                  {renderInlineCode(message)}
                 </li>
               ))}
             </ul>
@@ -304,7 +304,7 @@ function DryRunResult({
 function Notes({ notes }: Pick<PolicyDocument, "notes">) {
   return notes.map((note) => (
     <p key={note} className="hint">
-      {note.replaceAll("`", "")}
+      {renderInlineCode(note)}
     </p>
   ))
 }

@@ -1,20 +1,9 @@
 /** Labels a token or grant that a restore or recovery suspended, and lets an admin confirm it. */
 
 import { apiPath, send } from "../../api"
-import { runWithToast } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 
-export function Suspended({
-  kind,
-  id,
-  name,
-  onConfirmed,
-}: {
-  kind: "tokens" | "grants"
-  id: string
-  name: string
-  onConfirmed: () => void
-}) {
-  const confirm = () => runWithToast("Confirmed", () => send("POST", apiPath("access", kind, id, "confirm")))
+export function Suspended({ kind, id, name }: { kind: "tokens" | "grants"; id: string; name: string }) {
   return (
     <span className="suspended">
       <small
@@ -23,13 +12,25 @@ export function Suspended({
       >
         Suspended
       </small>
-      <button
+      <ActionButton
         className="link"
         aria-label={`Confirm ${name}`}
-        onClick={() => void confirm().then(onConfirmed)}
+        work={() => send("POST", apiPath("access", kind, id, "confirm"))}
+        done="Confirmed"
+        confirm={{
+          title: `Reactivate ${name}`,
+          button: "Reactivate",
+          isSafe: true,
+          children: (
+            <p>
+              This access was suspended because the cluster was restored. It works again as soon as you
+              reactivate it, so first check that nobody had revoked it before the restore.
+            </p>
+          ),
+        }}
       >
-        Confirm
-      </button>
+        Confirm…
+      </ActionButton>
     </span>
   )
 }

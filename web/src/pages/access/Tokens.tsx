@@ -5,6 +5,7 @@ import { apiPath, send } from "../../api"
 import { ago, formatUtcTime, formatTime, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { requestToken, useResubmittedBody } from "../../components/tokenRequests"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { CopyButton, Dialog, Empty, ProblemNote } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
@@ -36,7 +37,7 @@ const NONE: Token[] = []
 const idOf = ({ id }: Token) => id
 
 export function Tokens({ onCreate }: { onCreate: () => void }) {
-  const { data, error, reload } = useQuery<{ tokens: Token[] }>("/v1/access/tokens")
+  const { data, error } = useQuery<{ tokens: Token[] }>("/v1/access/tokens")
   const [revoking, setRevoking] = useState<Token>()
   const now = useNow(10_000)
   const tokens = data?.tokens ?? NONE
@@ -91,7 +92,7 @@ export function Tokens({ onCreate }: { onCreate: () => void }) {
             </span>
             <span role="gridcell" className={ms(token.expires_at) < now ? "bad" : ""}>
               {token.suspended ? (
-                <Suspended kind="tokens" id={token.id} name={token.name} onConfirmed={reload} />
+                <Suspended kind="tokens" id={token.id} name={token.name} />
               ) : (
                 formatTime(token.expires_at)
               )}
@@ -107,23 +108,14 @@ export function Tokens({ onCreate }: { onCreate: () => void }) {
       />
       <Count of="token" rows={tokens.length} hasMore={false} first="first" />
       {revoking && (
-        <Dialog title={`Revoke ${revoking.name}`} onClose={() => setRevoking(undefined)}>
-          <Form
-            onDone={() => {
-              setRevoking(undefined)
-              reload()
-            }}
-            work={async () => {
-              await send("DELETE", apiPath("access", "tokens", revoking.id))
-              return "Token revoked"
-            }}
-          >
-            <p>Programs and users that rely on this token will lose access. This cannot be undone.</p>
-            <footer>
-              <button className="danger">Revoke token</button>
-            </footer>
-          </Form>
-        </Dialog>
+        <ConfirmDialog
+          title={`Revoke ${revoking.name}`}
+          button="Revoke token"
+          work={() => send("DELETE", apiPath("access", "tokens", revoking.id)).then(() => "Token revoked")}
+          onClose={() => setRevoking(undefined)}
+        >
+          <p>Programs and users that rely on this token will lose access. This cannot be undone.</p>
+        </ConfirmDialog>
       )}
     </>
   )

@@ -19,14 +19,13 @@ interface SloDialogProps {
   /** The workflow to preselect for a new SLO. */
   workflow: string
   taken: string[]
-  onSaved: () => void
   onClose: () => void
 }
 
 const isInRange = (value: number | undefined, least: number, most: number) =>
   value !== undefined && value >= least && value <= most
 
-export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialogProps) {
+export function SloDialog({ known, taken, onClose, ...props }: SloDialogProps) {
   const [workflow, setWorkflow] = useState(
     known?.workflow ?? (isImportedLog(props.workflow) ? "" : props.workflow),
   )
@@ -59,7 +58,6 @@ export function SloDialog({ known, taken, onSaved, onClose, ...props }: SloDialo
       over_s: parseSpan(over),
       notify: notify.trim() || undefined,
     })
-    onSaved()
     return "Saved"
   }
   return (

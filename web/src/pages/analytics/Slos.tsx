@@ -6,7 +6,7 @@ import { count, pluralize } from "../../format"
 import { renderInlineCode, Empty, Fact, StatusMark } from "../../components/basics"
 import { href, useRoute } from "../../route"
 import { IfPermitted, nameOf, usePermission } from "../../session"
-import { analyticsPath, useAnalyticsQuery, useAutoRefresh } from "./queries"
+import { analyticsPath, usePolledQuery } from "./queries"
 import { ProportionBar } from "./Chart"
 import { minuteText, NO_VALUE, numberText, percentOf, periodText, shareText, spanText } from "./format"
 import { SloDialog } from "./SloDialog"
@@ -23,14 +23,13 @@ const stateOf = ({ burning, standing }: Slo) =>
 
 export function Slos() {
   const { query } = useRoute()
-  const request = useAnalyticsQuery<DataCompleteness & { items: Slo[] }>(
+  const request = usePolledQuery<DataCompleteness & { items: Slo[] }>(
     analyticsPath("goals", { limit: "500" }),
+    REFRESH_MS,
   )
-  const { reload } = request
   const [edited, setEdited] = useState<Slo | "new">()
   const [deleting, setDeleting] = useState<string>()
   const mayWrite = usePermission("workflows:write")
-  useAutoRefresh(request, REFRESH_MS)
   return (
     <>
       <div className="top">
@@ -76,7 +75,7 @@ export function Slos() {
           known={edited === "new" ? undefined : edited}
           workflow={query.get("workflow") ?? ""}
           taken={request.data?.items.map(({ name }) => name) ?? []}
-          onSaved={reload}
+
           onClose={() => setEdited(undefined)}
         />
       )}
@@ -84,7 +83,7 @@ export function Slos() {
         <DeleteDialog
           of="analytics/goals"
           name={deleting}
-          onDone={reload}
+
           onClose={() => setDeleting(undefined)}
         >
           This deletes the SLO and the record of its last breach. Executions are not affected.

@@ -4,8 +4,8 @@ import type { ReactNode } from "react"
 import { apiPath, send } from "../../api"
 import { ago, formatUtcTime, pluralize, sentence } from "../../format"
 import { useNow } from "../../live"
-import { Dialog, Empty, ProblemNote, renderInlineCode } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { Empty, ProblemNote, renderInlineCode } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { href, updateQueryParams } from "../../route"
 import { IfPermitted } from "../../session"
 import type { AnalyticsQueryState } from "./queries"
@@ -39,14 +39,18 @@ export const DataGapWarning = ({ of: { gaps, withheld = [] } }: { of: DataComple
       {gaps.map((gap, place) => (
         <li key={place}>
           <b>This result is incomplete.</b>{" "}
-          {gap.partition
-            ? renderInlineCode(sentence(gap.text))
-            : `Executions that ended ${periodText(gap)} may be missing: ${gap.text}.`}
+          {renderInlineCode(
+            sentence(
+              gap.partition
+                ? gap.text
+                : `Executions that ended ${periodText(gap)} may be missing: ${gap.text}`,
+            ),
+          )}
         </li>
       ))}
       {withheld.map(({ text }) => (
         <li key={text}>
-          <b>Values are withheld:</b> {text}.
+          <b>Values are withheld:</b> {renderInlineCode(text)}.
         </li>
       ))}
     </ul>
@@ -144,25 +148,20 @@ interface DeleteProps {
   of: `analytics/${"goals" | "queries" | "dashboards"}` | "cost/budgets"
   name: string
   onClose: () => void
-  onDone: () => void
+  onDone?: () => void
   children: ReactNode
 }
 
 export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProps) {
   const work = async () => {
     await send("DELETE", apiPath(...of.split("/"), name))
-    onDone()
+    onDone?.()
     return "Deleted"
   }
   return (
-    <Dialog title={`Delete ${name}`} onClose={onClose}>
-      <Form work={work} onDone={onClose}>
-        <p>{children}</p>
-        <footer>
-          <button className="danger">Delete</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog title={`Delete ${name}`} button="Delete" work={work} onClose={onClose}>
+      <p>{children}</p>
+    </ConfirmDialog>
   )
 }
 

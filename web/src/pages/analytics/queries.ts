@@ -8,7 +8,7 @@ import { createContext, useCallback, useContext, useEffect, useRef, useState } f
 import { apiFetch, get, type Json, post, Problem } from "../../api"
 import { save } from "../../files"
 import { bytes } from "../../format"
-import { useVisible } from "../../live"
+import { type Query, usePolling, useQuery } from "../../live"
 import type { Dashboard, SavedQuery, SqlResponse } from "./types"
 import { createLimiter } from "./limiter"
 
@@ -23,7 +23,6 @@ export interface AnalyticsQueryState<T> {
   data?: T
   error?: Problem
   isBusy: boolean
-  reload: () => void
 }
 
 /**
@@ -57,7 +56,7 @@ function useAsyncResult<T>(
     }
   }, [key, round])
   const known = last?.key === key ? last : undefined
-  return { data: known?.data, error: known?.error, isBusy: key !== null && known?.round !== round, reload }
+  return { data: known?.data, error: known?.error, isBusy: key !== null && known?.round !== round }
 }
 
 export type UrlParameters = Record<string, string | undefined>
@@ -72,16 +71,19 @@ export const analyticsPath = (route: string, parameters?: UrlParameters) =>
   withQueryString(`/v1/analytics/${route}`, parameters)
 
 export const useAnalyticsQuery = <T>(path: string | null) =>
-  useAsyncResult(path, (signal) => runLimited(() => get<T>(path!, signal), signal))
+  useAsyncResult(path, (signal) => getLimited<T>(path!, signal))
 
-/** Reload a query `after_ms` after each response, while the page is visible. */
-export function useAutoRefresh({ isBusy, reload }: AnalyticsQueryState<unknown>, after_ms: number) {
-  const isVisible = useVisible()
+const getLimited = <T>(path: string, signal?: AbortSignal) => runLimited(() => get<T>(path, signal), signal!)
+
+/** Reload a query after each action, on Refresh, and every `every_ms`. */
+export function usePolledQuery<T>(path: string, every_ms: number): AnalyticsQueryState<T> {
+  const { data, error, reload } = useQuery<T>(path, { live: false, by: getLimited })
+  const refreshCount = useContext(RefreshContext)
+  usePolling(reload, every_ms)
   useEffect(() => {
-    if (!isVisible || isBusy) return
-    const timer = setTimeout(reload, after_ms)
-    return () => clearTimeout(timer)
-  }, [isVisible, isBusy, reload, after_ms])
+    if (data || error) reload()
+  }, [refreshCount])
+  return { data, error, isBusy: !data && !error }
 }
 
 /**
@@ -117,11 +119,10 @@ export const useSql = (sql: string | undefined, params: Params) =>
   )
 
 /** Load all saved items of one kind. A single page is enough for the maximum that a tenant can have. */
-const useSavedItems = <T>(route: string) =>
-  useAsyncResult(
-    route,
-    async (signal) => (await get<{ items: T[] }>(analyticsPath(route, { limit: "500" }), signal)).items,
-  )
+function useSavedItems<T>(route: string): Omit<Query<T[]>, "reload"> {
+  const { data, error } = useQuery<{ items: T[] }>(analyticsPath(route, { limit: "500" }))
+  return { data: data?.items, error }
+}
 
 export const useSavedQueries = () => useSavedItems<SavedQuery>("queries")
 export const useDashboards = () => useSavedItems<Dashboard>("dashboards")

@@ -10,7 +10,7 @@ import { isBudgetAmount } from "./money"
 import type { Budget } from "./types"
 
 export const BUDGET_ACTION_LABELS = {
-  hold: "new executions are paused",
+  hold: "new executions are queued",
   refuse: "new executions are rejected",
   nothing: "executions continue",
 }
@@ -25,11 +25,10 @@ interface BudgetDialogProps {
   /** The tenant to preselect for a new budget. */
   tenant: string
   taken: string[]
-  onSaved: () => void
   onClose: () => void
 }
 
-export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: BudgetDialogProps) {
+export function BudgetDialog({ known, taken, onClose, ...props }: BudgetDialogProps) {
   const [tenant, setTenant] = useState(props.tenant)
   const [workflow, setWorkflow] = useState("")
   const [period, setPeriod] = useState("month")
@@ -59,7 +58,6 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
       except_priority: Number(exemptPriority) || null,
       notify: notify.trim() || null,
     })
-    onSaved()
     return "Saved"
   }
   return (
@@ -101,22 +99,21 @@ export function BudgetDialog({ known, taken, onSaved, onClose, ...props }: Budge
           hint="Leave empty for no warning."
           problem={shown?.warn}
         />
-        <div className="side-by-side">
+
+        <SelectField
+          label="When the budget is used up"
+          value={then}
+          onText={setThen}
+          options={Object.entries(BUDGET_ACTION_LABELS)}
+        />
+        {then !== "nothing" && (
           <SelectField
-            label="When the budget is used up"
-            value={then}
-            onText={setThen}
-            options={Object.entries(BUDGET_ACTION_LABELS)}
+            label="Exempt executions"
+            value={exemptPriority}
+            onText={setExemptPriority}
+            options={[["", "None"], ...PRIORITIES]}
           />
-          {then !== "nothing" && (
-            <SelectField
-              label="Exempt executions"
-              value={exemptPriority}
-              onText={setExemptPriority}
-              options={[["", "None"], ...PRIORITIES]}
-            />
-          )}
-        </div>
+        )}
         <TextField
           label="Alert workflow"
           value={notify}

@@ -6,7 +6,7 @@ import { count, pluralize, words } from "../../format"
 import { renderInlineCode, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../components/basics"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, nameOf, usePermission, useSession } from "../../session"
-import { useAnalyticsQuery, useAutoRefresh } from "../analytics/queries"
+import { usePolledQuery } from "../analytics/queries"
 import { ProportionBar } from "../analytics/Chart"
 import { FilterInput, FilterForm } from "../analytics/AnalyticsFilters"
 import { minuteText, NO_VALUE, percentOf, shareText } from "../analytics/format"
@@ -25,11 +25,10 @@ export function Budgets() {
   const { who } = useSession()
   const tenant = useRoute().query.get("tenant") ?? ""
   const all_tenants = who.everywhere && !tenant ? "true" : ""
-  const request = useAnalyticsQuery<{ items: Budget[]; cursor: string | null }>(
+  const { data, error } = usePolledQuery<{ items: Budget[]; cursor: string | null }>(
     costPath("budgets", { tenant, all_tenants, limit: `${SHOWN_MAX}` }),
+    REFRESH_MS,
   )
-  useAutoRefresh(request, REFRESH_MS)
-  const { data, error, reload } = request
   const [edited, setEdited] = useState<Budget | "new">()
   const [deleting, setDeleting] = useState<string>()
   const maySet = usePermission("cluster:admin")
@@ -60,7 +59,7 @@ export function Budgets() {
       {!data && !error && <CostLoadingNote />}
       {data?.items.some(({ state }) => state === "unpriced") && (
         <p className="note wait">
-          Budgets have no effect until <a href={href(["cost"])}>prices are set</a>.
+          Budgets have no effect until <a href={href(["cost"], { tab: "prices" })}>prices are set</a>.
         </p>
       )}
       {data?.cursor && (
@@ -98,7 +97,7 @@ export function Budgets() {
           known={edited === "new" ? undefined : edited}
           tenant={tenant || who.tenant}
           taken={data?.items.map(({ id }) => id) ?? []}
-          onSaved={reload}
+
           onClose={() => setEdited(undefined)}
         />
       )}
@@ -106,10 +105,10 @@ export function Budgets() {
         <DeleteDialog
           of="cost/budgets"
           name={deleting}
-          onDone={reload}
+
           onClose={() => setDeleting(undefined)}
         >
-          Executions that this budget has paused will resume. Recorded spending is not affected.
+          Executions that this budget has queued will start. Recorded spending is not affected.
         </DeleteDialog>
       )}
     </>
@@ -122,7 +121,7 @@ function describeExhaustion({ state, forecast, period }: Budget): string {
   if (!forecast) return NO_VALUE
   if (!forecast.used_up_at) return period === "day" ? "not today" : "not this month"
   const [day, time] = minuteText(forecast.used_up_at).split(" ")
-  return period === "day" ? `${time} UTC` : day
+  return period === "day" ? `${time} UTC` : `${day} (UTC)`
 }
 
 function BudgetCard({
@@ -189,7 +188,7 @@ function BudgetCard({
               {money(spent)} <small>{shareText(part)}</small>
             </Fact>
             <Fact name="Used up">{describeExhaustion(budget)}</Fact>
-            {held > 0 && <Fact name="Paused">{pluralize(held, "execution")}</Fact>}
+            {held > 0 && <Fact name="Queued">{pluralize(held, "execution")}</Fact>}
           </dl>
           <ProportionBar parts={[[`is-${status}`, Math.min(1, part ?? 0)]]} />
         </>

@@ -3,7 +3,7 @@
 import { useState } from "react"
 import { count, pluralize } from "../../format"
 import { renderInlineCode, Empty, Fact, ProblemNote } from "../../components/basics"
-import { updateQueryParams, useRoute } from "../../route"
+import { updateQueryParams, useRoute, href } from "../../route"
 import { usePermission, useSession } from "../../session"
 import { useAnalyticsQuery } from "../analytics/queries"
 import { ColumnChart } from "../analytics/Chart"
@@ -13,7 +13,7 @@ import { Freshness, DataGapWarning } from "../analytics/components"
 import { CostFilters } from "./CostFilters"
 import { DailyCostTable, seriesKey, CostTable, lineLabel, colorClassOf } from "./CostTable"
 import { decimalPlaces, isZeroAmount, moneyText, fractionOf, sumText } from "./money"
-import { PricesDialog } from "./PricesDialog"
+import { NoPrices } from "./Prices"
 import { costPath, daysOf, type CostScope } from "./scope"
 import type { CostLine, CostReport } from "./types"
 
@@ -100,22 +100,6 @@ export const CostLoadingNote = () => (
   </p>
 )
 
-function NoPrices({ onSaved }: { onSaved: () => void }) {
-  const [isSetting, setSetting] = useState(false)
-  const maySet = usePermission("cluster:admin")
-  return (
-    <Empty title="No prices set">
-      <p>Usage is already being recorded. Prices also apply to past usage.</p>
-      {maySet ? (
-        <button onClick={() => setSetting(true)}>Set prices</button>
-      ) : (
-        "Ask a cluster admin to set prices."
-      )}
-      {isSetting && <PricesDialog onSaved={onSaved} onClose={() => setSetting(false)} />}
-    </Empty>
-  )
-}
-
 function Totals({ report: { total, currency, lines } }: { report: CostReport }) {
   const money = (amounts: string[]) => `${sumText(amounts, decimalPlaces(total.rounded))} ${currency}`
   const idle = lines.flatMap(({ what, rounded }) => (what === "idle" ? rounded : [])) // rounded as in the table
@@ -160,12 +144,7 @@ function MissingCostWarnings({ report: { unpriced, since, kept_since } }: { repo
       {lacking.length > 0 && (
         <p className="note wait">
           These items have no price and are counted as 0: {renderInlineCode(lacking.join("; "))}.{" "}
-          {maySet && (
-            <>
-              Add them to the output of <code>thaiyyal-node cost prices show</code>, and load it with{" "}
-              <code>thaiyyal-node cost prices set</code>.
-            </>
-          )}
+          {maySet && <a href={href(["cost"], { tab: "prices" })}>Add prices</a>}
         </p>
       )}
       {since < kept_since && (

@@ -7,6 +7,8 @@ import { duration } from "../../format"
 import { useQuery } from "../../live"
 import { classNamed, type DataClass, loadDataClasses } from "../../masks/dataClasses"
 import { Dialog, ProblemNote } from "../../components/basics"
+import { IfPermitted } from "../../session"
+import { ActionButton } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { TextField } from "../../components/fields/SimpleFields"
 import { formatErasureCounts, Checkbox, ScrollableTable, type ErasureCounts } from "./components"
@@ -40,9 +42,11 @@ export function DataClasses() {
             <td>{one.needs_reason ? "required" : <em>optional</em>}</td>
             <td>{one.may_read ? "can reveal" : "masked"}</td>
             <td>
-              <button className="link" aria-label={`Edit ${one.name}`} onClick={() => setChanging(one)}>
-                Edit…
-              </button>
+              <IfPermitted may="data:manage">
+                <button className="link" aria-label={`Edit ${one.name}`} onClick={() => setChanging(one)}>
+                  Edit…
+                </button>
+              </IfPermitted>
             </td>
           </tr>
         ))}
@@ -85,10 +89,14 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
     )
     return days === daysBefore || warning ? "Saved" : "Saved. No data is old enough to be erased."
   }
-  const work = async (button: string) => {
-    const done = await (button === "delete" ? send("DELETE", path).then(() => "Deleted") : put())
+  const work = async () => {
+    const done = await put()
     void loadDataClasses({ isDue: true })
     return done
+  }
+  const remove = async () => {
+    await send("DELETE", path)
+    void loadDataClasses({ isDue: true })
   }
   return (
     <Dialog title={before ? `Edit data class ${name}` : "Create data class"} onClose={onClose}>
@@ -131,9 +139,24 @@ export function DataClassDialog({ before, onClose }: { before?: DataClass; onClo
         <footer>
           <button className="primary">Save</button>
           {before && !before.built_in && (
-            <button className="danger" value="delete" formNoValidate>
-              Delete
-            </button>
+            <ActionButton
+              className="danger"
+              work={remove}
+              done="Data class deleted"
+              onDone={onClose}
+              confirm={{
+                title: `Delete data class ${name}`,
+                button: "Delete data class",
+                children: (
+                  <p>
+                    Values that still have this class are then retained as long as the execution history, even
+                    if that is shorter than the retention period of the class.
+                  </p>
+                ),
+              }}
+            >
+              Delete…
+            </ActionButton>
           )}
         </footer>
       </Form>

@@ -4,8 +4,9 @@ import { useEffect, useState } from "react"
 import { apiFetch, post, type Problem, jsonPostInit } from "../../api"
 import { count, pluralize } from "../../format"
 import { ClassTags } from "../../masks/Masked"
-import { Dialog, More, ProblemNote } from "../../components/basics"
-import { Form, useIdempotencyKey } from "../../components/Form"
+import { More, ProblemNote } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
+import { useIdempotencyKey } from "../../components/Form"
 import { go } from "../../route"
 import {
   formatErasureCounts,
@@ -61,42 +62,46 @@ export function EraseDialog({
     return `Erasure ${id} requested`
   }
   return (
-    <Dialog title="Erase this person's data" onClose={onClose}>
-      <Form work={erase} onDone={onClose}>
-        <div role="status">
-          {preview ? <ErasureImpact subject={subject} preview={preview} /> : !problem && <p>Counting…</p>}
-        </div>
-        <ProblemNote problem={problem} />
-        <JustificationField value={why} onText={setWhy} placeholder="Request of 3 March" />
-        {!!preview?.found.shared && (
-          <Checkbox
-            label="Also erase data that is shared with other data subjects"
-            required
-            isOn={shared}
-            onChange={setShared}
-          />
-        )}
+    <ConfirmDialog
+      title="Erase this person's data"
+      button="Erase permanently"
+      work={erase}
+      disabled={!preview}
+      onClose={onClose}
+    >
+      <div role="status">
+        {preview ? <ErasureImpact subject={subject} preview={preview} /> : !problem && <p>Counting…</p>}
+      </div>
+      <p className="hint">
+        Only classified data is erased. Unclassified copies, such as an identifier in an execution's tags or
+        in an input without a data class, remain. To find them, use <b>Search unclassified data</b> before you
+        erase.
+      </p>
+      <ProblemNote problem={problem} />
+      <JustificationField value={why} onText={setWhy} placeholder="Request of 3 March" />
+      {!!preview?.found.shared && (
         <Checkbox
-          label="Erase immediately"
-          hint="Terminates running executions and scrubs the disks without waiting for other erasures."
-          isOn={now}
-          onChange={setNow}
+          label="Also erase data that is shared with other data subjects"
+          required
+          isOn={shared}
+          onChange={setShared}
         />
-        {preview && (
-          <p>
-            <small>
-              If approval is required, approvers see <code>{preview.fingerprint}</code> instead of the
-              person's identifier.
-            </small>
-          </p>
-        )}
-        <footer>
-          <button className="danger" disabled={!preview}>
-            Erase permanently
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+      )}
+      <Checkbox
+        label="Erase immediately"
+        hint="Terminates running executions and scrubs the disks without waiting for other erasures."
+        isOn={now}
+        onChange={setNow}
+      />
+      {preview && (
+        <p>
+          <small>
+            If approval is required, approvers see <code>{preview.fingerprint}</code> instead of the person's
+            identifier.
+          </small>
+        </p>
+      )}
+    </ConfirmDialog>
   )
 }
 

@@ -4,6 +4,7 @@ import { useState } from "react"
 import { apiPath, send } from "../../api"
 import { shortId } from "../../format"
 import { Dialog, Empty, ProblemNote } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { useRows } from "../../components/pagination"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
@@ -35,12 +36,11 @@ function HoldTarget({ workflow, execution }: LegalHold) {
 }
 
 export function LegalHolds({ onCreate }: { onCreate: () => void }) {
-  const { rows, isLoading, hasMore, error, onView, reload } = useRows("/v1/data/holds", HOLDS)
+  const { rows, isLoading, hasMore, error, onView } = useRows("/v1/data/holds", HOLDS)
   const [ending, setEnding] = useState<LegalHold>()
   const close = () => setEnding(undefined)
   const end = async () => {
     await send("DELETE", apiPath("data", "holds", ending!.name))
-    reload()
     return "Legal hold released"
   }
   return (
@@ -103,20 +103,20 @@ export function LegalHolds({ onCreate }: { onCreate: () => void }) {
       )}
       <Count of="legal hold" rows={rows.length} hasMore={hasMore} first="first" />
       {ending && (
-        <Dialog title={`Release legal hold ${ending.name}`} onClose={close}>
-          <Form work={end} onDone={close}>
-            <p>
-              This hold applies to <HoldTarget {...ending} />. Reason: “{ending.why}”.
-            </p>
-            <p>
-              Pending erasures and retention periods will take effect. Data that only this hold protects from
-              them will be permanently deleted.
-            </p>
-            <footer>
-              <button className="danger">Release hold</button>
-            </footer>
-          </Form>
-        </Dialog>
+        <ConfirmDialog
+          title={`Release legal hold ${ending.name}`}
+          button="Release hold"
+          work={end}
+          onClose={close}
+        >
+          <p>
+            This hold applies to <HoldTarget {...ending} />. Reason: “{ending.why}”.
+          </p>
+          <p>
+            Pending erasures and retention periods will take effect. Data that only this hold protects from
+            them will be permanently deleted.
+          </p>
+        </ConfirmDialog>
       )}
     </>
   )

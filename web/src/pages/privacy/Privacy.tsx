@@ -2,9 +2,9 @@
 
 import { Plus } from "lucide-react"
 import { useState } from "react"
-import { Tabs } from "../../components/basics"
+import { Tabs, Empty } from "../../components/basics"
 import { go, useRoute } from "../../route"
-import { useSession } from "../../session"
+import { useSession, usePermission } from "../../session"
 import { DataClassDialog, DataClasses } from "./DataClasses"
 import { SubjectSearch } from "./SubjectSearch"
 import { LegalHoldDialog, LegalHolds } from "./LegalHolds"
@@ -20,6 +20,7 @@ const TABS = [
 export default function PrivacyPage() {
   const requestedTab = useRoute().query.get("tab")
   const { person } = useSession().who
+  const mayManage = usePermission("data:manage")
   const tab = TABS.find(([name]) => name === requestedTab)?.[0] ?? "find"
   const [dialog, setDialog] = useState<"holds" | "classes">()
   const close = () => setDialog(undefined)
@@ -27,7 +28,7 @@ export default function PrivacyPage() {
     <div className={`page privacy ${tab === "requests" || tab === "holds" ? "fixed" : ""}`}>
       <header className="top">
         <h1>Privacy</h1>
-        {(tab === "holds" || tab === "classes") && (
+        {mayManage && (tab === "holds" || tab === "classes") && (
           <button className="primary" onClick={() => setDialog(tab)}>
             <Plus size={14} aria-hidden="true" /> Create {tab === "holds" ? "legal hold" : "data class"}…
           </button>
@@ -39,9 +40,16 @@ export default function PrivacyPage() {
         onChoose={(next) => go(["privacy"], { tab: next }, { replace: true })}
         label="Privacy sections"
       />
-      {tab === "find" && <SubjectSearch key={person} requester={person} />}
+      {!mayManage && (tab === "find" || tab === "holds") && (
+        <Empty
+          title={`You do not have permission to ${tab === "find" ? "search personal data" : "view legal holds"}`}
+        >
+          Ask an admin for the <code>data:manage</code> permission.
+        </Empty>
+      )}
+      {mayManage && tab === "find" && <SubjectSearch key={person} requester={person} />}
       {tab === "requests" && <SubjectRequests />}
-      {tab === "holds" && <LegalHolds onCreate={() => setDialog("holds")} />}
+      {mayManage && tab === "holds" && <LegalHolds onCreate={() => setDialog("holds")} />}
       {tab === "classes" && <DataClasses />}
       {dialog === "holds" && <LegalHoldDialog onClose={close} />}
       {dialog === "classes" && <DataClassDialog onClose={close} />}

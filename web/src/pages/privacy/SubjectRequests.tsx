@@ -10,7 +10,8 @@ import { save } from "../../files"
 import { ago, formatUtcTime, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { ClassTags } from "../../masks/Masked"
-import { runWithToast, Empty, Fact, ProblemNote } from "../../components/basics"
+import { Empty, Fact, ProblemNote, renderInlineCode, ExecutionId } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { href, updateQueryParams, useRoute } from "../../route"
@@ -31,6 +32,8 @@ const STATUS_CLASSES = {
 interface Blocker {
   kind: string
   text: string
+  /** The first legal holds, executions or nodes that the erasure waits for. */
+  names: string[]
 }
 
 interface Erasure {
@@ -59,6 +62,7 @@ const describeBlocker = ({ kind, text }: Blocker) =>
 const OPERATION_LABELS: Record<string, string> = {
   eraseSubject: "Erasure",
   withdrawErasure: "Erasure withdrawal",
+  expediteErasure: "Immediate erasure",
   exportPerson: "Export",
   putHold: "Legal hold",
   releaseHold: "Legal hold release",
@@ -193,24 +197,56 @@ function ErasureDetails({ erasure }: { erasure: Erasure }) {
             <Download size={14} aria-hidden="true" /> Download receipt
           </button>
         )}
+        {waits.some(({ kind }) => kind === "executions") && (
+          <ActionButton
+            className="danger"
+            work={() => post(apiPath("data", "erasures", id, "expedite"))}
+            done={`Erasure ${id} no longer waits for executions`}
+            confirm={{
+              title: `Erase now (${id})`,
+              button: "Terminate and erase",
+              children: (
+                <p>
+                  The running executions that this erasure waits for are terminated, without compensation.
+                  Their classified data is then erased, and the disks are scrubbed. This cannot be undone.
+                </p>
+              ),
+            }}
+          >
+            Erase now…
+          </ActionButton>
+        )}
         {mayScrub && (
-          <button onClick={() => void runWithToast("Disk scrub started", () => post("/v1/data:scrub"))}>
+          <ActionButton work={() => post("/v1/data:scrub")} done="Disk scrub started">
             Scrub disks now
-          </button>
+          </ActionButton>
         )}
         {erasure.may_withdraw && (
-          <button
-            onClick={() =>
-              void runWithToast("Erasure withdrawn", () => post(apiPath("data", "erasures", id, "withdraw")))
-            }
+          <ActionButton
+            work={() => post(apiPath("data", "erasures", id, "withdraw"))}
+            done="Erasure withdrawn"
+            confirm={{
+              title: `Withdraw erasure ${id}`,
+              button: "Withdraw erasure",
+              children: (
+                <p>The person's data is not erased. To erase it later, you must request a new erasure.</p>
+              ),
+            }}
           >
-            Withdraw
-          </button>
+            Withdraw…
+          </ActionButton>
         )}
       </p>
       {waits.map((wait) => (
-        <p key={wait.kind} className="note wait">
-          Waiting for {describeBlocker(wait)}.{" "}
+        <p key={wait.text} className="note wait">
+          Waiting for {renderInlineCode(describeBlocker(wait))}.{" "}
+          {wait.kind === "executions" && (
+            <span className="line">
+              {wait.names.map((one) => (
+                <ExecutionId key={one} id={one} href={href(["executions", one])} />
+              ))}
+            </span>
+          )}
           {wait.kind === "holds" && <a href={href(["privacy"], { tab: "holds" })}>View legal holds</a>}
         </p>
       ))}

@@ -8,7 +8,7 @@ import { Download } from "lucide-react"
 import { useState } from "react"
 import { count, pluralize } from "../../format"
 import { ClassTags } from "../../masks/Masked"
-import { Empty, Fact, Collapsible, ProblemNote } from "../../components/basics"
+import { Empty, Fact, Collapsible, ProblemNote, renderInlineCode } from "../../components/basics"
 import { href } from "../../route"
 import { IfPermitted, nameOf } from "../../session"
 import { EraseDialog } from "./EraseDialog"
@@ -344,7 +344,7 @@ function UnclassifiedSearch({ subject }: { subject: string }) {
             {[...places].map(([key, one]) => (
               <tr key={key}>
                 <td className="strong">{one.workflow_id || (one.place === "kept" ? "–" : "unnamed")}</td>
-                <td>{one.text}</td>
+                <td>{renderInlineCode(one.text)}</td>
                 <td className="figure">{count(one.count)}</td>
                 <td className="line">
                   {one.examples.map((id) => (

@@ -17,11 +17,11 @@ export default function Secrets() {
   const { query } = useRoute()
   const text = query.get("text") ?? ""
   const mayWrite = usePermission("workflows:write")
-  const { data, error, reload } = useQuery<{ secrets: Secret[] }>("/v1/secrets")
+  const { data, error } = useQuery<{ secrets: Secret[] }>("/v1/secrets")
   // Only cluster admins may list the keys. Other users learn of a missing key when they save a secret.
   const { data: keys } = useQuery<{ master_key: string | null }>(
     usePermission("cluster:admin") ? "/v1/encryption" : null,
-    { live: false },
+    { gap_ms: 5000 },
   )
   const [replacing, setReplacing] = useState<Secret>()
   const [deleting, setDeleting] = useState<Secret>()
@@ -34,7 +34,6 @@ export default function Secrets() {
     setReplacing(undefined)
     setDeleting(undefined)
     updateQueryParams({ new: undefined })
-    reload()
   }
   const createButton = mayWrite && (
     <button className="primary" onClick={() => updateQueryParams({ new: "1" })}>

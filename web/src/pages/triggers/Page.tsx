@@ -6,12 +6,13 @@ import type { Page } from ".."
 import { count, ms, pluralize } from "../../format"
 import { useNow } from "../../live"
 import { Empty, ProblemNote } from "../../components/basics"
+import { clockZoneOf, TriggerTime } from "./schedules/TriggerTime"
 import { useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
 import { TRIGGER_KINDS, type TriggerKind, triggerKindOf } from "../../triggers/useWorkflowTriggers"
-import { shortTime, formatTimeUntil } from "./schedules/dates"
+import { formatTimeUntil } from "./schedules/dates"
 import { OutcomeBadge } from "./schedules/outcomes"
 import { type Outcome, OUTCOME_LABELS, outcomeOf, type Schedule, targetWorkflow } from "./schedules/types"
 import { TRIGGER_STATUS_CLASSES, TRIGGER_STATUS_LABELS, formatRate } from "./message-triggers/types"
@@ -202,6 +203,7 @@ function Triggers() {
         <Table
           label="Triggers"
           className="triggers"
+          rowHeight={46}
           rows={rows}
           id={idOf}
           onOpen={({ name }) => go(["triggers", name])}
@@ -233,10 +235,10 @@ function Triggers() {
                   <Icon size={14} aria-hidden="true" /> {label}
                 </span>
                 <span role="gridcell">{targetWorkflow(definition)}</span>
-                <span role="gridcell" title={row.in_words}>
+                <span role="gridcell" className="starts" title={row.in_words}>
                   {row.in_words}
                 </span>
-                <span role="gridcell" title={following?.closed ?? following?.time}>
+                <span role="gridcell" title={following?.closed}>
                   {trigger ? (
                     <>
                       {formatRate(trigger.rate_per_s)}
@@ -244,7 +246,7 @@ function Triggers() {
                     </>
                   ) : following ? (
                     <>
-                      {shortTime(following.time)}{" "}
+                      <TriggerTime time={following.time} zone={clockZoneOf(row)} />{" "}
                       <small>
                         {paused
                           ? "paused"
@@ -261,7 +263,9 @@ function Triggers() {
                   {last ? (
                     <>
                       <OutcomeBadge outcome={outcomeOf(last, row.running)} />{" "}
-                      <small>{shortTime(last.time)}</small>
+                      <small>
+                        <TriggerTime time={last.time} zone={clockZoneOf(row)} />
+                      </small>
                     </>
                   ) : (
                     "–"

@@ -3,9 +3,9 @@
 import { Pause, Pencil, Trash2 } from "lucide-react"
 import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../api"
-import { runWithToast, Dialog } from "../../components/basics"
+import { Dialog } from "../../components/basics"
+import { ActionButton, ConfirmDialog } from "../../components/Confirmation"
 import { DeleteForm } from "../../components/DeleteForm"
-import { Form } from "../../components/Form"
 import { TextArea } from "../../components/fields/TextArea"
 import { go, href } from "../../route"
 import { IfPermitted } from "../../session"
@@ -14,21 +14,17 @@ import { pauseEffect, type Schedule } from "./schedules/types"
 
 interface TriggerHeaderProps {
   schedule: Schedule
-  reload: () => void
   /** An extra button for operators, placed before Pause. The buttons in `children` come last. */
   before?: ReactNode
   children: ReactNode
 }
 
-export function TriggerHeader({ schedule, reload, before, children }: TriggerHeaderProps) {
+export function TriggerHeader({ schedule, before, children }: TriggerHeaderProps) {
   const { name, definition, paused, trigger } = schedule
   const { label, icon: Icon } = TRIGGER_KINDS[triggerKindOf(definition.when)]
   const [dialog, setDialog] = useState<"pause" | "delete">()
   const close = () => setDialog(undefined)
-  const resume = () =>
-    void runWithToast(`${label} resumed`, () =>
-      post(apiPath("schedules", name, "resume"), { reason: "" }),
-    ).then(reload)
+  const resume = () => post(apiPath("schedules", name, "resume"), { reason: "" })
   return (
     <>
       <header className="top">
@@ -58,7 +54,9 @@ export function TriggerHeader({ schedule, reload, before, children }: TriggerHea
           <IfPermitted may="executions:operate">
             {before}
             {paused ? (
-              <button onClick={resume}>Resume</button>
+              <ActionButton work={resume} done={`${label} resumed`}>
+                Resume
+              </ActionButton>
             ) : (
               <button onClick={() => setDialog("pause")}>
                 <Pause size={13} aria-hidden="true" /> Pause…
@@ -68,7 +66,7 @@ export function TriggerHeader({ schedule, reload, before, children }: TriggerHea
           {children}
         </div>
       </header>
-      {dialog === "pause" && <PauseDialog schedule={schedule} reload={reload} onClose={close} />}
+      {dialog === "pause" && <PauseDialog schedule={schedule} onClose={close} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${name}`} onClose={close}>
           <DeleteForm
@@ -89,37 +87,23 @@ export function TriggerHeader({ schedule, reload, before, children }: TriggerHea
   )
 }
 
-function PauseDialog({
-  schedule,
-  reload,
-  onClose,
-}: {
-  schedule: Schedule
-  reload: () => void
-  onClose: () => void
-}) {
+function PauseDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => void }) {
   const { name } = schedule
   const [reason, setReason] = useState("")
   const pause = async () => {
     await post(apiPath("schedules", name, "pause"), { reason })
-    reload()
     return "Trigger paused"
   }
   return (
-    <Dialog title={`Pause ${name}`} onClose={onClose}>
-      <Form work={pause} onDone={onClose}>
-        <p>Running executions continue. {pauseEffect(schedule)}</p>
-        <TextArea
-          label="Reason"
-          text={reason}
-          onText={setReason}
-          hint="Optional. Shown while the trigger is paused."
-          isLine
-        />
-        <footer>
-          <button className="primary">Pause</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog title={`Pause ${name}`} button="Pause" isSafe work={pause} onClose={onClose}>
+      <p>Running executions continue. {pauseEffect(schedule)}</p>
+      <TextArea
+        label="Reason"
+        text={reason}
+        onText={setReason}
+        hint="Optional. Shown while the trigger is paused."
+        isLine
+      />
+    </ConfirmDialog>
   )
 }

@@ -20,7 +20,7 @@ export default function TriggerPage({ name, isEditing }: { name?: string; isEdit
 }
 
 function SavedTrigger({ name, isEditing }: { name: string; isEditing: boolean }) {
-  const { data: schedule, error, reload } = useQuery<Schedule>(apiPath("schedules", name))
+  const { data: schedule, error } = useQuery<Schedule>(apiPath("schedules", name))
   const isGone = error?.status === 404
   if (isGone && !(schedule && isEditing))
     return (
@@ -39,18 +39,14 @@ function SavedTrigger({ name, isEditing }: { name: string; isEditing: boolean })
           {...{ kind, isGone }}
           latest={schedule}
           draftKey={`edit ${kind} ${name}`}
-          onSaved={() => {
-            reload()
-            openTrigger(name)
-          }}
+          onSaved={() => openTrigger(name)}
           onCancel={() => openTrigger(name)}
         />
       </FormPage>
     )
-  if (kind === "webhook") return <WebhookPage schedule={schedule} reload={reload} />
-  if (schedule.trigger)
-    return <MessageTriggerPage schedule={schedule} trigger={schedule.trigger} reload={reload} />
-  return <SchedulePage schedule={schedule} reload={reload} />
+  if (kind === "webhook") return <WebhookPage schedule={schedule} />
+  if (schedule.trigger) return <MessageTriggerPage schedule={schedule} trigger={schedule.trigger} />
+  return <SchedulePage schedule={schedule} />
 }
 
 /** Shows the form for the kind in `?new=`, where `1` means a schedule. For any other value, it asks for the kind. */

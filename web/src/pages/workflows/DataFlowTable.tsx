@@ -1,6 +1,7 @@
 /** Shows how each data class flows through a workflow, on the graph and in a table. */
 
 import type { WorkflowEdge } from "../../api"
+import { renderInlineCode } from "../../components/basics"
 import type { StepData } from "../../graph/StepNode"
 
 interface Exit {
@@ -140,7 +141,7 @@ export function DataFlowTable({
       </p>
       {way.warnings.map((warning) => (
         <p key={warning} className="wait">
-          {warning}
+          {renderInlineCode(warning)}
         </p>
       ))}
     </section>

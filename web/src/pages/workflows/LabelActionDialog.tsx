@@ -7,8 +7,8 @@
 
 import { useState } from "react"
 import { apiPath, post, type Problem, send, type Workflow } from "../../api"
-import { refetchAll } from "../../live"
 import { Dialog } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
 import { countBrokenCallers, Callers, ForceCheckbox, useCompatibility } from "../../releases/Callers"
@@ -88,16 +88,14 @@ function useTarget({ known, versions, version: first }: LabelActionDialogProps, 
         force,
         if_version: expectedVersion(known, label),
         ...more,
-      })
-        .catch((problem) => {
-          if (problem.code === "callers_break") reload()
-          else if (problem.message.includes(FORCE)) {
-            problem.message = problem.message.replace(FORCE, "“Proceed anyway”")
-            forceOption.offer()
-          }
-          throw problem
-        })
-        .finally(refetchAll),
+      }).catch((problem) => {
+        if (problem.code === "callers_break") reload()
+        else if (problem.message.includes(FORCE)) {
+          problem.message = problem.message.replace(FORCE, "“Proceed anyway”")
+          forceOption.offer()
+        }
+        throw problem
+      }),
     above: (
       <SelectField
         label="Version"
@@ -321,21 +319,19 @@ function ConfirmActionDialog(props: LabelActionDialogProps) {
     else if (verb === "rollback") await post(`${path}/rollback`, { ...seen, label })
     else if (verb === "hold") await post(`${path}/release/hold`, seen)
     else await post(`${path}/release/go-on`, { ...seen, if_move: known.moves[0]?.number })
-    refetchAll()
     return done
   }
   return (
-    <Dialog title={title} onClose={onClose}>
-      <Form work={submit} onDone={onClose}>
-        <p>{about}</p>
-        <ReasonInput value={reason} onText={setReason} />
-        {tick}
-        <footer>
-          <button className={verb === "rollback" || verb === "unlabel" ? "danger" : "primary"}>
-            {button}
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title={title}
+      button={button}
+      isSafe={verb !== "rollback" && verb !== "unlabel"}
+      work={submit}
+      onClose={onClose}
+    >
+      <p>{about}</p>
+      <ReasonInput value={reason} onText={setReason} />
+      {tick}
+    </ConfirmDialog>
   )
 }

@@ -156,7 +156,7 @@ export function VersionList({ newest, known, shown, against }: VersionsProps) {
    */
   const [before, setBefore] = useState<number>()
   const older = useQuery<Versions>(before ? `${versionsUrl(shown.id)}&before=${before}` : null, {
-    live: false,
+    gap_ms: 2000,
   })
   const { versions = [], next_before } = (before ? older.data : newest) ?? {}
   const listed = versions.filter(

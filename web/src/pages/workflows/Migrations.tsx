@@ -3,10 +3,9 @@
 import { useState } from "react"
 import { apiPath, post, type Workflow } from "../../api"
 import { count, formatTime, pluralize } from "../../format"
-import { refetchAll, useQuery } from "../../live"
+import { useQuery } from "../../live"
 import {
   More,
-  runWithToast,
   renderInlineCode,
   Dialog,
   ExecutionId,
@@ -14,6 +13,7 @@ import {
   ProblemNote,
   StatusMark,
 } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { CheckField, SelectField, TextField } from "../../components/fields/SimpleFields"
 import { labelOf, type Labels } from "../../releases/labels"
@@ -203,16 +203,24 @@ export function MigrationDialog({ id, migration }: { id: string; migration: stri
             <footer>
               <small>The migration continues if you close this dialog.</small>
               <IfPermitted may="executions:operate">
-                <button
+                <ActionButton
                   className="danger"
-                  onClick={() =>
-                    void runWithToast("Migration stopped. Migrated executions stay on the new version.", () =>
-                      post(`${path}/stop`),
-                    ).then(refetchAll)
-                  }
+                  work={() => post(`${path}/stop`)}
+                  done="Migration stopped"
+                  confirm={{
+                    title: "Stop migration",
+                    button: "Stop migration",
+                    dismiss: "Continue migrating",
+                    children: (
+                      <p>
+                        Migrated executions stay on version {data.to_version}, and the others stay on their
+                        version. To migrate those later, start a new migration.
+                      </p>
+                    ),
+                  }}
                 >
-                  Stop migration
-                </button>
+                  Stop migration…
+                </ActionButton>
               </IfPermitted>
             </footer>
           )}

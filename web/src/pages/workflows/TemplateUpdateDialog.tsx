@@ -7,8 +7,8 @@ import { useMemo, useRef, useState } from "react"
 import { apiPath, type Definition, type Json, post, type Problem } from "../../api"
 import { brief, pluralize } from "../../format"
 import { Canvas } from "../../graph/Canvas"
-import { refetchAll, useQuery } from "../../live"
-import { Dialog, Collapsible, ProblemNote } from "../../components/basics"
+import { useQuery } from "../../live"
+import { Dialog, Collapsible, ProblemNote, renderInlineCode } from "../../components/basics"
 import { Changes } from "../../components/diff/Changes"
 import { diffDefinitions, edgeKey, diffStepStyle } from "../../components/diff/definitionDiff"
 import { JsonField } from "../../components/fields/Fields"
@@ -127,7 +127,6 @@ export default function TemplateUpdateDialog({
         throw problem
       },
     )
-    refetchAll()
     if (!registered) return "The workflow is already up to date"
     const version = `${registered.version}`
     const isLive = registered.version === registered.live_version
@@ -247,7 +246,7 @@ interface ConflictChoiceProps {
 const ConflictChoice = ({ conflict, side: chosen, choose }: ConflictChoiceProps) => (
   <fieldset className="draft-clash">
     <legend className="mono">{conflict.key}</legend>
-    <small>{conflict.why}</small>
+    <small>{renderInlineCode(conflict.why)}</small>
     {(["template", "mine"] as const).map((side) => (
       <label key={side}>
         <input

@@ -85,9 +85,7 @@ export function WorkflowPage({ id }: { id: string }) {
   )
   const { data: dataFlow } = useQuery<DataFlow>(
     workflow ? `${path}/data?version=${workflow.version}` : null,
-    {
-      live: false,
-    },
+    { gap_ms: 5000 },
   )
   const only = query.get("class") ?? ""
   const flowStyles = useMemo(

@@ -15,14 +15,15 @@ import { findParameterNames } from "../sql/syntax"
 
 export function Dashboards() {
   const requestedName = useRoute().query.get("dashboard")
-  const { data: all, error, isBusy, reload } = useDashboards()
+  const { data: all, error } = useDashboards()
   const queries = useSavedQueries()
   const [dialog, setDialog] = useState<"new" | "edit" | "delete">()
   const mayWrite = usePermission("workflows:write")
   const shown = requestedName ? all?.find(({ name }) => name === requestedName) : all?.[0]
+  const [savedName, setSavedName] = useState<string>() // It may not be in the list yet.
   const show = (name?: string) => {
+    setSavedName(name)
     updateQueryParams({ dashboard: name })
-    reload()
   }
   const onClose = () => setDialog(undefined)
   return (
@@ -61,7 +62,7 @@ export function Dashboards() {
         </IfPermitted>
       </div>
       <ProblemNote problem={error ?? queries.error} />
-      {all && !shown && !isBusy && (
+      {all && !shown && requestedName !== savedName && (
         <Empty title={requestedName ? `Dashboard ${requestedName} not found` : "No dashboards yet"}>
           <p>A dashboard shows the results of SQL queries as tables and charts.</p>
           {mayWrite ? (

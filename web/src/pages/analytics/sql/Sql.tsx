@@ -6,6 +6,7 @@ import { apiPath, type Problem, send } from "../../../api"
 import { pluralize } from "../../../format"
 import { useQuery } from "../../../live"
 import { Dialog, Empty, ProblemNote } from "../../../components/basics"
+import { askToConfirm } from "../../../components/Confirmation"
 import { Form } from "../../../components/Form"
 import { TextField } from "../../../components/fields/SimpleFields"
 import { href, updateQueryParams, useRoute } from "../../../route"
@@ -28,9 +29,17 @@ group by all order by p95 desc`
  * The editor's contents, which survive navigation to other pages.
  *
  * They may contain personal data, so they are never written to the URL or to browser storage. `from` is the name of
- * the saved query that was loaded last.
+ * the saved query that was loaded last, and `base` is the text as it was last loaded or saved.
  */
-let currentDraft = { text: EXAMPLE, values: new Map<string, string>(), from: "" }
+let currentDraft = { text: EXAMPLE, base: EXAMPLE, values: new Map<string, string>(), from: "" }
+
+const confirmDiscard = () =>
+  askToConfirm({
+    title: "Discard unsaved changes?",
+    button: "Discard changes",
+    dismiss: "Keep editing",
+    children: <p>Opening another query replaces the SQL in the editor, which you have not saved.</p>,
+  })
 
 export default function Sql() {
   const { query } = useRoute()
@@ -45,10 +54,21 @@ export default function Sql() {
   const queries = useSavedQueries()
   const saved = queries.data?.find(({ name }) => name === chosen)
   const savedText = saved?.sql.replace(/\r\n?/g, "\n")
+  const { outcome, isBusy, run, stop, clear } = useRun()
+  /** Replace the editor's text and clear its result. Return false if the user prefers to keep unsaved text. */
+  const load = async (text: string, from: string) => {
+    const isUnsaved = !["", currentDraft.base.trim(), text.trim()].includes(currentDraft.text.trim())
+    if (isUnsaved && !(await confirmDiscard())) {
+      updateQueryParams({ query: currentDraft.from, suggestion: undefined })
+      return false
+    }
+    put({ text, base: text, from })
+    clear()
+    return true
+  }
   useEffect(() => {
-    if (savedText !== undefined && currentDraft.from !== chosen) put({ text: savedText, from: chosen })
+    if (savedText !== undefined && currentDraft.from !== chosen) void load(savedText, chosen)
   }, [chosen, savedText])
-  const { outcome, isBusy, run, stop } = useRun()
   const [workflow, number] = [query.get("workflow"), query.get("suggestion")]
   const suggestion = useQuery<Suggestion>(
     workflow && number ? apiPath("workflows", workflow, "suggestions", number) : null,
@@ -56,13 +76,11 @@ export default function Sql() {
   )
   const evidence = suggestion.data?.evidence.sql
   useEffect(() => {
-    if (!evidence) return
-    put({ text: evidence, from: "" })
-    run()
+    if (evidence) void load(evidence, "").then((isLoaded) => isLoaded && run())
   }, [evidence])
   const names = findParameterNames(draft.text)
   const choose = (name: string) => {
-    put({ from: "" })
+    if (!name) put({ from: "" })
     updateQueryParams({ query: name, suggestion: undefined })
   }
   return (
@@ -99,7 +117,7 @@ export default function Sql() {
               </a>
             </span>
           )}
-          {chosen && !saved && queries.data && !queries.isBusy && (
+          {chosen && !saved && queries.data && draft.from !== chosen && (
             <span className="bad">Saved query {chosen} not found.</span>
           )}
         </div>
@@ -151,9 +169,8 @@ export default function Sql() {
           known={saved}
           all={queries.data ?? []}
           onSaved={(name) => {
-            put({ from: name })
+            put({ from: name, base: draft.text })
             updateQueryParams({ query: name })
-            queries.reload()
           }}
           onClose={() => setDialog(undefined)}
         />
@@ -162,10 +179,7 @@ export default function Sql() {
         <DeleteDialog
           of="analytics/queries"
           name={chosen}
-          onDone={() => {
-            choose("")
-            queries.reload()
-          }}
+          onDone={() => choose("")}
           onClose={() => setDialog(undefined)}
         >
           Workflow steps that run this query will fail. You cannot delete a query that a dashboard uses.
@@ -212,7 +226,11 @@ function useRun() {
     if (outcome) run()
   }, [refreshCount])
   useEffect(() => () => inFlight.current?.abort(), [])
-  return { outcome, isBusy, run, stop }
+  const clear = () => {
+    stop()
+    setOutcome(undefined)
+  }
+  return { outcome, isBusy, run, stop, clear }
 }
 
 function Outcome({ outcome, isBusy }: { outcome: RunOutcome | undefined; isBusy: boolean }) {

@@ -8,15 +8,8 @@ import { updateAllowlist, type Connection } from "../../../connections/api"
 import { SavedConnectionTestResults, useConnectionTest } from "../../../connections/ConnectionTestResults"
 import { ago, brief, formatTime } from "../../../format"
 import { useNow, useQuery } from "../../../live"
-import {
-  runWithToast,
-  renderInlineCode,
-  Dialog,
-  Empty,
-  Fact,
-  More,
-  ProblemNote,
-} from "../../../components/basics"
+import { renderInlineCode, Dialog, Empty, Fact, More, ProblemNote } from "../../../components/basics"
+import { ActionButton } from "../../../components/Confirmation"
 import { DeleteForm } from "../../../components/DeleteForm"
 import { Form } from "../../../components/Form"
 import { TextField } from "../../../components/fields/SimpleFields"
@@ -150,15 +143,23 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
         <div key={one} className="stored">
           <code>{one}</code>
           <IfPermitted may="cluster:admin">
-            <button
+            <ActionButton
               className="icon quiet"
               aria-label={`Remove ${one}`}
-              onClick={() =>
-                void runWithToast(`Removed ${one}`, () => updateAllowlist(name, { remove: [one] }))
-              }
+              work={() => updateAllowlist(name, { remove: [one] })}
+              done={`Removed ${one}`}
+              confirm={{
+                title: `Remove ${one}`,
+                button: "Remove",
+                children: (
+                  <p>
+                    Steps and triggers that use the connection {name} to reach {one} will fail.
+                  </p>
+                ),
+              }}
             >
               <X size={13} />
-            </button>
+            </ActionButton>
           </IfPermitted>
         </div>
       ))}

@@ -6,7 +6,7 @@ import { ConnectionDialog } from "../../../connections/ConnectionDialog"
 import { type Connection, CONNECTIONS } from "../../../connections/api"
 import { ago, count } from "../../../format"
 import { useNow } from "../../../live"
-import { Empty, ProblemNote } from "../../../components/basics"
+import { Empty, ProblemNote, renderInlineCode } from "../../../components/basics"
 import { useRows } from "../../../components/pagination"
 import { Count, Table } from "../../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../../route"
@@ -113,7 +113,7 @@ function Connections() {
                 {row.last_error ? (
                   <>
                     <small>{ago(row.last_error.at, now)}</small>{" "}
-                    <span className="bad">{row.last_error.text}</span>
+                    <span className="bad">{renderInlineCode(row.last_error.text)}</span>
                   </>
                 ) : (
                   "–"

@@ -11,15 +11,14 @@ import { appearanceOf } from "../../../packages/integrations"
 import {
   renderInlineCode,
   CopyButton,
-  Dialog,
   Empty,
   Fact,
   Collapsible,
   More,
   ProblemNote,
 } from "../../../components/basics"
+import { ConfirmDialog } from "../../../components/Confirmation"
 import { CheckField } from "../../../components/fields/SimpleFields"
-import { Form } from "../../../components/Form"
 import { UnavailablePartitions } from "../../../components/UnavailablePartitions"
 import { go, href, useRoute } from "../../../route"
 import { IfPermitted, nameOf, usePermission, useSession } from "../../../session"
@@ -164,28 +163,28 @@ function RemoveDialog({ of, onClose }: { of: PackageDetails; onClose: () => void
   const [dropsVersions, setDropsVersions] = useState(false)
   const path = apiPath("packages", of.pin) + (dropsVersions ? "?drop_versions=1" : "")
   return (
-    <Dialog title={`Uninstall ${appearanceOf(of.name).title} ${of.version}`} onClose={onClose}>
-      <Form work={() => send("DELETE", path).then(() => "Uninstalled")} onDone={() => go(["integrations"])}>
-        <p>
-          {of.needed_total
-            ? "You cannot uninstall this version while it is in use. Delete these items, or switch them to another version:"
-            : "This version will be uninstalled from every node, for all tenants. Other versions are not affected."}
-        </p>
-        <Dependents of={of} />
-        {of.needed_by.some(({ kind }) => kind === "workflow") && (
-          <CheckField
-            label="Permanently delete the old workflow versions that use it"
-            value={dropsVersions}
-            onChange={setDropsVersions}
-          />
-        )}
-        <footer>
-          <button className="danger" disabled={of.needed_total > 0 && !dropsVersions}>
-            Uninstall
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title={`Uninstall ${appearanceOf(of.name).title} ${of.version}`}
+      button="Uninstall"
+      disabled={of.needed_total > 0 && !dropsVersions}
+      work={() => send("DELETE", path).then(() => "Uninstalled")}
+      onDone={() => go(["integrations"])}
+      onClose={onClose}
+    >
+      <p>
+        {of.needed_total
+          ? "You cannot uninstall this version while it is in use. Delete these items, or switch them to another version:"
+          : "This version will be uninstalled from every node, for all tenants. Other versions are not affected."}
+      </p>
+      <Dependents of={of} />
+      {of.needed_by.some(({ kind }) => kind === "workflow") && (
+        <CheckField
+          label="Permanently delete the old workflow versions that use it"
+          value={dropsVersions}
+          onChange={setDropsVersions}
+        />
+      )}
+    </ConfirmDialog>
   )
 }
 

@@ -7,12 +7,14 @@ import { apiPath, type Problem, send } from "../../../api"
 import { count, pluralize } from "../../../format"
 import { useNow, useQuery } from "../../../live"
 import { Dialog, Empty, Fact, Collapsible, ProblemNote } from "../../../components/basics"
+import { browserTimeZone } from "../../../components/timeZones"
+import { ConfirmDialog } from "../../../components/Confirmation"
 import { Form } from "../../../components/Form"
 import { useRows } from "../../../components/pagination"
 import { TextArea } from "../../../components/fields/TextArea"
 import { go, href } from "../../../route"
 import { IfPermitted } from "../../../session"
-import { dayWithYear, dayOf, plusDays } from "../schedules/dates"
+import { dayWithYear, dayOf, plusDays, localTime } from "../schedules/dates"
 import { type Closure, parseClosures, upcomingClosures, formatClosure } from "./closures"
 import "./page.css"
 
@@ -67,33 +69,26 @@ export default function CalendarsPage({ id }: { id?: string }) {
 }
 
 function SingleCalendar({ id }: { id: string }) {
-  const { data, error, reload } = useQuery<Calendar>(apiPath("calendars", id))
+  const { data, error } = useQuery<Calendar>(apiPath("calendars", id))
   const isMissing = error?.status === 404
   const shown = isMissing ? [] : data && [data]
-  return <Calendars id={id} shown={shown} error={isMissing ? undefined : error} reload={reload} />
+  return <Calendars id={id} shown={shown} error={isMissing ? undefined : error} />
 }
 
 function AllCalendars() {
-  const { rows, isLoading, error, onView, reload } = useRows("/v1/calendars", CALENDARS)
+  const { rows, isLoading, error, onView } = useRows("/v1/calendars", CALENDARS)
   // load every page: calendars are large, so a page may have only a few
   useEffect(() => onView(0, Infinity), [onView, rows])
-  return (
-    <Calendars
-      shown={rows.length || (!isLoading && !error) ? rows : undefined}
-      error={error}
-      reload={reload}
-    />
-  )
+  return <Calendars shown={rows.length || (!isLoading && !error) ? rows : undefined} error={error} />
 }
 
 interface CalendarsProps {
   id?: string
   shown: Calendar[] | undefined
   error: Problem | undefined
-  reload: () => void
 }
 
-function Calendars({ id, shown, error, reload }: CalendarsProps) {
+function Calendars({ id, shown, error }: CalendarsProps) {
   const [edited, setEdited] = useState<Calendar | "new">()
   const [deleting, setDeleting] = useState<string>()
   return (
@@ -117,6 +112,9 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
         </IfPermitted>
       </header>
       <ProblemNote problem={error} />
+      {!!shown?.length && (
+        <p className="hint">Each schedule reads these dates and times in its own time zone.</p>
+      )}
       {shown && !shown.length && (
         <Empty title={id ? `Calendar ${id} not found` : "No calendars yet"}>
           <p>A calendar lists the days on which schedules do not run, such as weekends and holidays.</p>
@@ -137,33 +135,21 @@ function Calendars({ id, shown, error, reload }: CalendarsProps) {
         ))}
       </div>
       {edited && (
-        <EditDialog
-          known={edited === "new" ? undefined : edited}
-          onClose={() => {
-            setEdited(undefined)
-            reload()
-          }}
-        />
+        <EditDialog known={edited === "new" ? undefined : edited} onClose={() => setEdited(undefined)} />
       )}
       {deleting && (
-        <Dialog title={`Delete ${deleting}`} onClose={() => setDeleting(undefined)}>
-          <Form
-            work={async () => {
-              await send("DELETE", apiPath("calendars", deleting))
-              return "Calendar deleted"
-            }}
-            onDone={() => {
-              setDeleting(undefined)
-              reload()
-              go(["calendars"])
-            }}
-          >
-            <p>You can delete a calendar only if no schedule uses it.</p>
-            <footer>
-              <button className="danger">Delete</button>
-            </footer>
-          </Form>
-        </Dialog>
+        <ConfirmDialog
+          title={`Delete ${deleting}`}
+          button="Delete"
+          work={() => send("DELETE", apiPath("calendars", deleting)).then(() => "Calendar deleted")}
+          onDone={() => {
+            setDeleting(undefined)
+            go(["calendars"])
+          }}
+          onClose={() => setDeleting(undefined)}
+        >
+          <p>This cannot be undone. You can delete a calendar only if no schedule uses it.</p>
+        </ConfirmDialog>
       )}
     </div>
   )
@@ -180,7 +166,7 @@ function CalendarCard({ calendar, isOne, onEdit, onDelete }: CardProps) {
   const { name, definition, schedules } = calendar
   const { closed = [], until } = definition
   const open = openWeekdays(calendar)
-  const today = new Date(useNow(60_000)).toISOString().slice(0, 10)
+  const today = dayOf(localTime(useNow(60_000), browserTimeZone()))
   const upcoming = upcomingClosures(closed, today)
   const isEnding = !!until && until < plusDays(today, EXPIRY_WARNING_DAYS)
   return (

@@ -8,7 +8,6 @@ import { useNow } from "../../../live"
 import { Masked } from "../../../masks/Masked"
 import type { Values } from "../../../packages/api"
 import {
-  runWithToast,
   renderInlineCode,
   CopyButton,
   Dialog,
@@ -17,14 +16,15 @@ import {
   More,
   ProblemNote,
 } from "../../../components/basics"
+import { ActionButton } from "../../../components/Confirmation"
 import { useRows } from "../../../components/pagination"
 import { go, href } from "../../../route"
 import { IfPermitted } from "../../../session"
-import { localTime, shortTime } from "../schedules/dates"
+import { readerTime } from "../schedules/dates"
 import { ScheduleSummary } from "../schedules/ScheduleSummary"
 import { TriggerHeader } from "../TriggerHeader"
 import { parseLogLines, ScheduleLog } from "../schedules/ScheduleLog"
-import { type ScheduleLogEntry, type Schedule, zoneOf } from "../schedules/types"
+import { type ScheduleLogEntry, type Schedule } from "../schedules/types"
 import { ResetPositionDialog } from "./ResetPositionDialog"
 import { DryRun } from "./DryRun"
 import {
@@ -47,10 +47,9 @@ const formatLag = ({ behind }: ConsumerStatus) => (behind === null ? "–" : cou
 interface MessageTriggerPageProps {
   schedule: Schedule
   trigger: Trigger
-  reload: () => void
 }
 
-export function MessageTriggerPage({ schedule, trigger, reload }: MessageTriggerPageProps) {
+export function MessageTriggerPage({ schedule, trigger }: MessageTriggerPageProps) {
   const { name, definition } = schedule
   const { state, why, last_error: last } = trigger
   const { rows: lines, error } = useRows(apiPath("schedules", name, "log"), parseLogLines)
@@ -70,7 +69,7 @@ export function MessageTriggerPage({ schedule, trigger, reload }: MessageTrigger
     <div className="page fixed execution">
       <TriggerHeader
         schedule={schedule}
-        reload={reload}
+
         before={trigger.has_positions && <button onClick={() => setDialog("begin")}>Reset position…</button>}
       >
         <IfPermitted may="workflows:write">
@@ -82,7 +81,7 @@ export function MessageTriggerPage({ schedule, trigger, reload }: MessageTrigger
       {why && ["failing", "no_node", "held_back"].includes(state) && (
         <p className={state === "held_back" ? "note wait" : "note bad"}>{renderInlineCode(why)}</p>
       )}
-      <PossibleLoss schedule={schedule} trigger={trigger} reload={reload} now={now} />
+      <PossibleLoss schedule={schedule} trigger={trigger} now={now} />
       <ScheduleSummary schedule={schedule} now={now}>
         <Fact name="Status">
           <StateBadge state={state} />
@@ -133,13 +132,10 @@ export function MessageTriggerPage({ schedule, trigger, reload }: MessageTrigger
   )
 }
 
-function PossibleLoss({ schedule, trigger, reload, now }: MessageTriggerPageProps & { now: number }) {
+function PossibleLoss({ schedule, trigger, now }: MessageTriggerPageProps & { now: number }) {
   const { warnings, possible_loss: loss } = trigger
   if (!warnings?.length) return null
-  const clear = async () => {
-    await post(apiPath("schedules", schedule.name, "clear-loss"))
-    reload()
-  }
+
   return (
     <section className="note bad possible-loss" aria-label="Possible message loss">
       <p>
@@ -154,7 +150,19 @@ function PossibleLoss({ schedule, trigger, reload, now }: MessageTriggerPageProp
       ))}
       {loss && (
         <IfPermitted may="executions:operate">
-          <button onClick={() => void runWithToast("", clear)}>Clear</button>
+          <ActionButton
+            work={() => post(apiPath("schedules", schedule.name, "clear-loss"))}
+            done="Warning cleared"
+            confirm={{
+              title: "Clear the warning",
+              button: "Clear warning",
+              children: (
+                <p>This permanently removes the warning for all users. It does not recover any messages.</p>
+              ),
+            }}
+          >
+            Clear…
+          </ActionButton>
         </IfPermitted>
       )}
     </section>
@@ -217,7 +225,7 @@ function RejectedMessages({
   lines,
   schedule,
   trigger: { last_refused, refused },
-}: Omit<MessageTriggerPageProps, "reload"> & { lines: ScheduleLogEntry[] }) {
+}: MessageTriggerPageProps & { lines: ScheduleLogEntry[] }) {
   if (!last_refused.length) return null
   return (
     <section aria-label="Rejected messages">
@@ -231,7 +239,7 @@ function RejectedMessages({
           <li key={id}>
             <div>
               <time className="strong" dateTime={at}>
-                {shortTime(localTime(Date.parse(at), zoneOf(schedule)))}
+                {readerTime(at)}
               </time>
               <ExecutionId id={id} href={href(["executions", id])} />
               <ReplayButton
@@ -259,9 +267,18 @@ function ReplayButton({ schedule, id, taken }: { schedule: string; id: string; t
   }
   return (
     <IfPermitted may="executions:operate">
-      <button onClick={() => void runWithToast("", run)}>
-        Replay <span className="unseen">{shortId(id)}</span>
-      </button>
+      <ActionButton
+        work={run}
+        done="Message replayed"
+        confirm={{
+          title: "Replay message",
+          button: "Replay",
+          isSafe: true,
+          children: <p>This starts a new execution with the rejected message.</p>,
+        }}
+      >
+        Replay… <span className="unseen">{shortId(id)}</span>
+      </ActionButton>
     </IfPermitted>
   )
 }

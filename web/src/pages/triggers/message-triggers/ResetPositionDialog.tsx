@@ -2,8 +2,7 @@
 
 import { useState } from "react"
 import { apiPath, post } from "../../../api"
-import { Dialog } from "../../../components/basics"
-import { Form } from "../../../components/Form"
+import { ConfirmDialog } from "../../../components/Confirmation"
 import { SelectField, TextField } from "../../../components/fields/SimpleFields"
 import type { Trigger } from "./types"
 
@@ -42,52 +41,52 @@ export function ResetPositionDialog({
     return "Position reset"
   }
   return (
-    <Dialog title={`Reset the position of ${name}`} onClose={onClose}>
-      <Form work={resetPosition} onDone={onClose}>
-        <SelectField
-          label="Start position"
-          value={place}
-          onText={setPlace}
-          options={[
-            ["", "Select…"],
-            ...Object.entries(START_OPTIONS).map(([one, [title]]): [string, string] => [one, title]),
-          ]}
+    <ConfirmDialog
+      title={`Reset the position of ${name}`}
+      button="Reset position"
+      work={resetPosition}
+      onClose={onClose}
+    >
+      <SelectField
+        label="Start position"
+        value={place}
+        onText={setPlace}
+        options={[
+          ["", "Select…"],
+          ...Object.entries(START_OPTIONS).map(([one, [title]]): [string, string] => [one, title]),
+        ]}
+        required
+      />
+      {isTyped && (
+        <TextField
+          label={place === "at" ? "Start value" : "Position"}
+          value={text}
+          onText={setText}
+          hint={
+            place === "at"
+              ? `See the documentation of ${trigger.type} for the accepted values.`
+              : "Use the format that the Consumers table shows."
+          }
           required
         />
-        {isTyped && (
-          <TextField
-            label={place === "at" ? "Start value" : "Position"}
-            value={text}
-            onText={setText}
-            hint={
-              place === "at"
-                ? `See the documentation of ${trigger.type} for the accepted values.`
-                : "Use the format that the Consumers table shows."
-            }
-            required
-          />
-        )}
-        {partitions.length > 1 && (
-          <SelectField
-            label="Partition"
-            value={partition}
-            onText={setPartition}
-            options={[
-              ["", place === "position" ? "Select…" : "All partitions"],
-              ...partitions.map((one): [string, string] => [one.name, one.name]),
-            ]}
-            required={place === "position"}
-          />
-        )}
-        {place && (
-          <p className="note wait" role="status">
-            {START_OPTIONS[place][1]}
-          </p>
-        )}
-        <footer>
-          <button className="danger">Reset position</button>
-        </footer>
-      </Form>
-    </Dialog>
+      )}
+      {partitions.length > 1 && (
+        <SelectField
+          label="Partition"
+          value={partition}
+          onText={setPartition}
+          options={[
+            ["", place === "position" ? "Select…" : "All partitions"],
+            ...partitions.map((one): [string, string] => [one.name, one.name]),
+          ]}
+          required={place === "position"}
+        />
+      )}
+      {place && (
+        <p className="note wait" role="status">
+          {START_OPTIONS[place][1]}
+        </p>
+      )}
+    </ConfirmDialog>
   )
 }

@@ -4,10 +4,13 @@ import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../../api"
 import { count, pluralize } from "../../../format"
 import { useQuery } from "../../../live"
-import { runWithToast, Dialog, Collapsible, StatusMark } from "../../../components/basics"
+import { Dialog, Collapsible, StatusMark } from "../../../components/basics"
+import { zoneOf } from "./types"
+import { clockZoneOf, TriggerTime } from "./TriggerTime"
+import { ActionButton, DecisionButton } from "../../../components/Confirmation"
 import { Form, useIdempotencyKey } from "../../../components/Form"
 import { IfPermitted, nameOf } from "../../../session"
-import { dayOf, isDay, plusDays, shortDay, shortTime } from "./dates"
+import { dayOf, isDay, plusDays, shortDay } from "./dates"
 import type { Backfill, Schedule } from "./types"
 
 const TIMES_SHOWN = 8
@@ -20,7 +23,8 @@ interface BackfillDialogProps {
   onClose: () => void
 }
 
-export function BackfillDialog({ schedule: { name }, from, to, onClose }: BackfillDialogProps) {
+export function BackfillDialog({ schedule, from, to, onClose }: BackfillDialogProps) {
+  const { name } = schedule
   const [first, setFirst] = useState(from)
   const [last, setLast] = useState(to)
   const [concurrency, setConcurrency] = useState(1)
@@ -54,6 +58,7 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
       >
         <p>
           A backfill starts a run for each scheduled time in a past period. These runs have a low priority.
+          The days are in the time zone {zoneOf(schedule)}.
         </p>
         <div className="pair">
           <div className="field">
@@ -98,12 +103,12 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
             Include times that already have a completed run
           </label>
         </p>
-        {found && <Plan plan={found} />}
+        {found && <Plan plan={found} zone={clockZoneOf(schedule)} />}
         <footer>
           {found?.planned ? (
-            <button className="primary" value="start">
+            <DecisionButton className="primary" value="start">
               Start {pluralize(found.planned, "run")}
-            </button>
+            </DecisionButton>
           ) : (
             <button className="primary" value="plan">
               Preview runs
@@ -115,7 +120,7 @@ export function BackfillDialog({ schedule: { name }, from, to, onClose }: Backfi
   )
 }
 
-function Plan({ plan: { planned, left_out, times = [] } }: { plan: Backfill }) {
+function Plan({ plan: { planned, left_out, times = [] }, zone }: { plan: Backfill; zone?: string }) {
   return (
     <div className="note" role="status">
       <strong>{planned ? pluralize(planned, "run") : "No runs to start"}</strong>
@@ -124,7 +129,9 @@ function Plan({ plan: { planned, left_out, times = [] } }: { plan: Backfill }) {
       {planned > 0 && (
         <ul>
           {times.slice(0, TIMES_SHOWN).map((time) => (
-            <li key={time}>{shortTime(time)}</li>
+            <li key={time}>
+              <TriggerTime time={time} zone={zone} />
+            </li>
           ))}
           {planned > TIMES_SHOWN && <li>and {count(planned - TIMES_SHOWN)} more</li>}
         </ul>
@@ -136,11 +143,11 @@ function Plan({ plan: { planned, left_out, times = [] } }: { plan: Backfill }) {
 const isFinished = ({ status }: Backfill) => status === "done" || status === "cancelled"
 
 export function Backfills({ schedule: { name } }: { schedule: Schedule }) {
-  const { data, reload } = useQuery<{ items: Backfill[] }>(apiPath("schedules", name, "backfills"))
+  const { data } = useQuery<{ items: Backfill[] }>(apiPath("schedules", name, "backfills"))
   const all = data?.items ?? []
   const finished = all.filter(isFinished)
-  const change = (one: Backfill, verb: string, done: string) =>
-    void runWithToast(done, () => post(apiPath("schedules", name, "backfills", one.id!, verb))).then(reload)
+  const change = (one: Backfill, verb: string) => () =>
+    post(apiPath("schedules", name, "backfills", one.id!, verb))
   return (
     <>
       {all
@@ -149,18 +156,34 @@ export function Backfills({ schedule: { name } }: { schedule: Schedule }) {
           <Progress key={one.id} backfill={one}>
             <IfPermitted may="executions:operate">
               {one.status === "paused" ? (
-                <button onClick={() => change(one, "resume", "Backfill resumed")}>Resume</button>
+                <ActionButton work={change(one, "resume")} done="Backfill resumed">
+                  Resume
+                </ActionButton>
               ) : (
-                <button onClick={() => change(one, "pause", "Backfill paused. Running executions continue.")}>
+                <ActionButton
+                  work={change(one, "pause")}
+                  done="Backfill paused. Running executions continue."
+                >
                   Pause
-                </button>
+                </ActionButton>
               )}
-              <button
+              <ActionButton
                 className="danger"
-                onClick={() => change(one, "cancel", "Backfill cancelled. Running executions continue.")}
+                work={change(one, "cancel")}
+                done="Backfill cancelled"
+                confirm={{
+                  title: "Cancel backfill",
+                  button: "Cancel backfill",
+                  dismiss: "Keep backfill",
+                  children: (
+                    <p>
+                      The backfill starts no more runs, and cannot be resumed. Running executions continue.
+                    </p>
+                  ),
+                }}
               >
-                Cancel
-              </button>
+                Cancel…
+              </ActionButton>
             </IfPermitted>
           </Progress>
         ))}

@@ -1,6 +1,7 @@
 /** Previews the next scheduled times of a draft, plus later ones that have a note, such as a DST change. */
 
-import { shortTime } from "./dates"
+import { renderInlineCode } from "../../../components/basics"
+import { TriggerTime } from "./TriggerTime"
 import { problemsByField } from "./draft"
 import type { ScheduledTime } from "./types"
 import type { Preview } from "./usePreview"
@@ -12,9 +13,17 @@ const emptyMessage = ({ problem }: Preview) =>
     ? "This schedule has no upcoming runs."
     : problemsByField(problem).size
       ? "Fix the highlighted field to see the next runs."
-      : problem.message
+      : renderInlineCode(problem.message)
 
-export function NextTimes({ preview, isOld }: { preview: Preview | undefined; isOld: boolean }) {
+export function NextTimes({
+  preview,
+  isOld,
+  zone,
+}: {
+  preview: Preview | undefined
+  isOld: boolean
+  zone: string
+}) {
   const times = preview?.times ?? []
   const later = times.slice(TIMES_SHOWN)
   const notable = later.filter(
@@ -22,8 +31,8 @@ export function NextTimes({ preview, isOld }: { preview: Preview | undefined; is
   )
   const item = (due: ScheduledTime) => (
     <li key={due.time}>
-      <time dateTime={due.time}>{shortTime(due.time)}</time>
-      {[due.closed && `Skipped:  ${due.closed}`, due.moved && `Moved  ${due.moved}`, due.note]
+      <TriggerTime time={due.time} zone={zone} />
+      {[due.closed && `Skipped: ${due.closed}`, due.moved && `Moved ${due.moved}`, due.note]
         .filter(Boolean)
         .map((note) => (
           <small key={String(note)}>{note}</small>

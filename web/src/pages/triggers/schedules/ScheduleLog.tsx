@@ -6,10 +6,11 @@ import { apiPath, type Execution, post } from "../../../api"
 import { count, shortId } from "../../../format"
 import { useQuery } from "../../../live"
 import { Masked } from "../../../masks/Masked"
-import { runWithToast } from "../../../components/basics"
+import { clockZoneOf, TriggerTime } from "./TriggerTime"
+import { ActionButton } from "../../../components/Confirmation"
 import { href } from "../../../route"
 import { IfPermitted, nameOf } from "../../../session"
-import { timeOfDay, longDay, shortTime } from "./dates"
+import { timeOfDay, longDay, readerTime } from "./dates"
 import { OutcomeBadge, Reason } from "./outcomes"
 import { countByOutcome, groupByDay, type DayEntry } from "./dailyOutcomes"
 import {
@@ -20,6 +21,7 @@ import {
   type Schedule,
   OUTCOME_LABELS,
   zoneOf,
+  targetWorkflow,
 } from "./types"
 
 const INITIAL_ROWS = 100
@@ -39,7 +41,7 @@ export const parseLogLines = (response: Record<string, unknown>) =>
 
 interface ItemProps {
   entry: DayEntry
-  title: string
+  title: ReactNode
   schedule: Schedule
   /** Whether the list is short enough to show details for this entry. */
   isOne?: boolean
@@ -47,7 +49,7 @@ interface ItemProps {
 }
 
 function FailureMessage({ id }: { id: string }) {
-  const { data } = useQuery<Execution>(apiPath("executions", id), { live: false })
+  const { data } = useQuery<Execution>(apiPath("executions", id), { gap_ms: 5000 })
   return (
     data?.error && (
       <p className="bad">
@@ -59,17 +61,12 @@ function FailureMessage({ id }: { id: string }) {
 
 function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {
   const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // idempotency key for double clicks
-  const run = () =>
-    runWithToast("Run started", () =>
-      post<Execution>(apiPath("schedules", schedule.name, "run"), { time, key }),
-    )
-  const notes = [due?.closed, due?.moved && `Moved  ${due.moved}`, due?.note].filter(Boolean)
+  const run = () => post(apiPath("schedules", schedule.name, "run"), { time, key })
+  const notes = [due?.closed, due?.moved && `Moved ${due.moved}`, due?.note].filter(Boolean)
   return (
     <li>
       <div>
-        <time className="strong" dateTime={time}>
-          {title}
-        </time>
+        <span className="strong">{title}</span>
         <OutcomeBadge outcome={outcome} />
         {line?.execution_id && (
           <a className="mono quiet" href={href(["executions", line.execution_id])} title={line.execution_id}>
@@ -85,15 +82,31 @@ function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, can
         )}
         {canRun && (
           <IfPermitted may="executions:operate">
-            <button aria-label={`Start run for  ${shortTime(time)}`} onClick={() => void run()}>
-              <Play size={12} aria-hidden="true" /> Start run
-            </button>
+            <ActionButton
+              aria-label={`Start run for ${readerTime(time)}`}
+              work={run}
+              done="Run started"
+              confirm={{
+                title: `Run ${schedule.name}`,
+                button: "Start run",
+                isSafe: true,
+                children: (
+                  <p>
+                    This starts a new execution of {targetWorkflow(schedule.definition)} for the scheduled
+                    time <TriggerTime time={time} zone={clockZoneOf(schedule)} />. If an earlier run for that
+                    time sent writes, they are sent again.
+                  </p>
+                ),
+              }}
+            >
+              <Play size={12} aria-hidden="true" /> Start run…
+            </ActionButton>
           </IfPermitted>
         )}
       </div>
       {line?.reason && (
         <p>
-          <Reason text={line.reason} zone={zoneOf(schedule)} />
+          <Reason text={line.reason} />
         </p>
       )}
       {isOne && outcome === "failed" && line?.execution_id && <FailureMessage id={line.execution_id} />}
@@ -133,7 +146,7 @@ interface DayDetailsProps {
 export function DayDetails({ day, entries: known, isDense, schedule, onClose }: DayDetailsProps) {
   const { data } = useQuery<{ items: ScheduledTime[]; truncated: boolean }>(
     isDense ? `${apiPath("schedules", schedule.name, "next")}?limit=500&from=${day}&until=${day}` : null,
-    { live: false },
+    { gap_ms: 5000 },
   )
   const own = (data?.items ?? []).filter(({ time }) => !known.some((one) => one.time === time))
   const entries = isDense ? [...known, ...(groupByDay([], own).get(day) ?? [])] : known
@@ -147,7 +160,9 @@ export function DayDetails({ day, entries: known, isDense, schedule, onClose }: 
   return (
     <>
       <header>
-        <h2>{longDay(day)}</h2>
+        <h2>
+          {longDay(day)} <small>{zoneOf(schedule)}</small>
+        </h2>
         <button className="quiet" onClick={onClose}>
           Show log
         </button>
@@ -196,7 +211,11 @@ export function ScheduleLog({ lines, schedule }: { lines: LogLine[]; schedule: S
           part.map((line) => {
             const { time, until, count = 1 } = line
             const title =
-              count > 1 ? `${shortTime(time)} to ${shortTime(until!)}, ${count} times` : shortTime(time)
+              count > 1 ? (
+                `${readerTime(time)} to ${readerTime(until!)}, ${count} times`
+              ) : (
+                <TriggerTime time={time} zone={clockZoneOf(schedule)} />
+              )
             const entry = { time, count, outcome: outcomeOf(line, schedule.running), line }
             return <Item key={line.id} entry={entry} title={title} schedule={schedule} />
           })

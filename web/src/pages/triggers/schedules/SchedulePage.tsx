@@ -5,13 +5,14 @@ import { useEffect, useMemo, useState } from "react"
 import { apiPath, type Execution, post } from "../../../api"
 import { count } from "../../../format"
 import { useNow, useQuery } from "../../../live"
-import { Dialog, ProblemNote } from "../../../components/basics"
-import { Form, useIdempotencyKey } from "../../../components/Form"
+import { ProblemNote } from "../../../components/basics"
+import { ConfirmDialog } from "../../../components/Confirmation"
+import { useIdempotencyKey } from "../../../components/Form"
 import { useRows } from "../../../components/pagination"
 import { go, updateQueryParams, useRoute } from "../../../route"
 import { IfPermitted } from "../../../session"
 import { BackfillDialog, Backfills } from "./Backfills"
-import { dayOf, isDay, isMonth, localTime, monthOf, plusDays, plusMonths, shortTime, weeksOf } from "./dates"
+import { dayOf, isDay, isMonth, localTime, monthOf, plusDays, plusMonths, weeksOf, readerTime } from "./dates"
 import { ScheduleSummary } from "./ScheduleSummary"
 import { TriggerHeader } from "../TriggerHeader"
 import { DayDetails, parseLogLines, ScheduleLog } from "./ScheduleLog"
@@ -39,7 +40,7 @@ function useDays(schedule: Schedule, month: string) {
   )
   const { data: expected } = useQuery<{ items: ScheduledTime[] }>(
     hasMultiDayLine ? `${path}/next?from=${from}&${until}` : null,
-    { live: false },
+    { gap_ms: 5000 },
   )
 
   const oldest = lines.findLast(({ by, backfill }) => !by && !backfill)
@@ -73,7 +74,7 @@ const earliest = (one: string, other: string) => (one < other ? one : other)
 
 type DialogName = "run" | "backfill"
 
-export function SchedulePage({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
+export function SchedulePage({ schedule }: { schedule: Schedule }) {
   const { definition } = schedule
   const { query } = useRoute()
   const zone = zoneOf(schedule)
@@ -89,7 +90,7 @@ export function SchedulePage({ schedule, reload }: { schedule: Schedule; reload:
     <div className="page fixed execution">
       <TriggerHeader
         schedule={schedule}
-        reload={reload}
+
         before={!definition.when.event && <button onClick={() => setDialog("backfill")}>Backfill…</button>}
       >
         <IfPermitted may="executions:operate">
@@ -161,16 +162,11 @@ function RunDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => v
     return "Run started"
   }
   return (
-    <Dialog title={`Run ${name} now`} onClose={onClose}>
-      <Form work={run} onDone={onClose}>
-        <p>
-          This starts {targetWorkflow(definition)} with the inputs of this trigger
-          {last && `, for the period since ${shortTime(last.time)}`}. Later runs still start as usual.
-        </p>
-        <footer>
-          <button className="primary">Start run</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog title={`Run ${name} now`} button="Start run" isSafe work={run} onClose={onClose}>
+      <p>
+        This starts {targetWorkflow(definition)} with the inputs of this trigger
+        {last && `, for the period since ${readerTime(last.time)}`}. Later runs still start as usual.
+      </p>
+    </ConfirmDialog>
   )
 }

@@ -3,29 +3,31 @@
 import type { ReactNode } from "react"
 import { ago } from "../../../format"
 import { ExecutionId, Fact } from "../../../components/basics"
+import { clockZoneOf, TriggerTime } from "./TriggerTime"
 import { href } from "../../../route"
 import { nameOf } from "../../../session"
-import { shortTime, formatTimeUntil } from "./dates"
+import { formatTimeUntil } from "./dates"
 import { OutcomeBadge, Reason } from "./outcomes"
-import { outcomeOf, pauseEffect, type Schedule, targetWorkflow, zoneOf } from "./types"
+import { outcomeOf, pauseEffect, type Schedule, targetWorkflow } from "./types"
 
 /** Warns that a trigger is paused, at risk or failing. */
 export function TriggerWarnings({ schedule, now }: { schedule: Schedule; now: number }) {
   const { paused, failures, at_risk } = schedule
-  const zone = zoneOf(schedule)
   return (
     <>
       {" "}
       {paused && (
         <p className="note">
-          <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
-          {paused.reason && `: ${paused.reason}`}. {pauseEffect(schedule)}
+          <strong>Paused</strong> {ago(paused.since, now).replace(/^now/, "just now")}
+          {paused.by && ` by ${nameOf(paused.by)}`}
+          {paused.reason ? `: ${paused.reason.trim().replace(/(?<![.?!])$/, ".")}` : "."}{" "}
+          {pauseEffect(schedule)}
           {schedule.backlog > 0 && ` Backlog: ${schedule.backlog}.`}
         </p>
       )}
       {at_risk && (
         <p className="note wait">
-          <strong>At risk</strong>: <Reason text={at_risk} zone={zone} />
+          <strong>At risk</strong>: <Reason text={at_risk} />
         </p>
       )}
       {failures > 1 && <p className="note bad">The last {failures} runs failed.</p>}
@@ -58,8 +60,8 @@ export function ScheduleSummary({
         {children ?? (
           <Fact name="Next run">
             {following ? (
-              <span title={following.time}>
-                {shortTime(following.time)},{" "}
+              <span>
+                <TriggerTime time={following.time} zone={clockZoneOf(schedule)} />,{" "}
                 {paused ? "if resumed by then" : (following.closed ?? formatTimeUntil(following.time, now))}
               </span>
             ) : (
@@ -70,7 +72,8 @@ export function ScheduleSummary({
         <Fact name="Last run">
           {last ? (
             <>
-              {shortTime(last.time)} <OutcomeBadge outcome={outcomeOf(last, running)} />
+              <TriggerTime time={last.time} zone={clockZoneOf(schedule)} />{" "}
+              <OutcomeBadge outcome={outcomeOf(last, running)} />
               <ExecutionId id={last.execution_id!} href={href(["executions", last.execution_id!])} />
             </>
           ) : (

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { isDay, localTime, plusDays, plusMonths, weeksOf } from "./dates"
+import { isDay, localTime, plusDays, plusMonths, weeksOf, readerTime, scheduleTime } from "./dates"
 
 test("weeks start on Monday, and cover all days of the month", () => {
   const weeks = weeksOf("2027-02") // starts on a Monday, and has 28 days
@@ -26,4 +26,12 @@ test("clocks of a zone are shown, and those of UTC where the browser does not kn
   const timestamp = Date.parse("2026-12-31T23:05:00Z")
   expect(localTime(timestamp, "Asia/Kolkata")).toBe("2027-01-01T04:35")
   expect(localTime(timestamp, "Mars/Olympus")).toBe("2026-12-31T23:05")
+})
+
+test("a time is shown in the reader's zone, and in the schedule's only if its clock differs", () => {
+  const time = "2027-01-04T02:00:00+01:00"
+  expect(readerTime(time, "America/New_York")).toMatch(/^Sun 3 Jan( 2027)? 20:00$/)
+  expect(scheduleTime(time, "Europe/Berlin", "America/New_York")).toBe("Mon 02:00 Europe/Berlin")
+  expect(scheduleTime(time, "Europe/Berlin", "UTC")).toBe("02:00 Europe/Berlin")
+  expect(scheduleTime(time, "Europe/Berlin", "Europe/Paris")).toBe("")
 })

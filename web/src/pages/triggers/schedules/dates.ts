@@ -1,6 +1,7 @@
 /** Helpers for calendar dates, which are strings such as `2027-01-04` and have no time zone. */
 
 import { duration } from "../../../format"
+import { browserTimeZone } from "../../../components/timeZones"
 
 const DAY_MS = 86_400_000
 const parseDay = (day: string) => Date.parse(`${day}T00:00Z`)
@@ -37,6 +38,7 @@ const createFormatter = (options: Intl.DateTimeFormatOptions) => {
   const format = new Intl.DateTimeFormat("en-GB", { ...options, timeZone: "UTC" })
   return (day: string) => format.format(parseDay(day))
 }
+const weekday = createFormatter({ weekday: "short" })
 const dayWithoutYear = createFormatter({ weekday: "short", day: "numeric", month: "short" })
 /** Format a date as "Thu 24 Dec 2026". */
 export const dayWithYear = (day: string) => `${dayWithoutYear(day)} ${day.slice(0, 4)}`
@@ -50,8 +52,8 @@ const longMonth = createFormatter({ month: "long", year: "numeric" })
 /** Format a month as "December 2026". */
 export const monthTitle = (month: string) => longMonth(`${month}-01`)
 
-/** Format a timestamp as "Thu 24 Dec 02:00". */
-export const shortTime = (time: string) => `${shortDay(dayOf(time))} ${timeOfDay(time)}`
+/** Format a local time as "Thu 24 Dec 02:00". */
+const shortTime = (time: string) => `${shortDay(dayOf(time))} ${timeOfDay(time)}`
 
 /** Return the local time in a zone, such as `2027-01-04T02:00`. Use UTC if the browser does not know the zone. */
 export function localTime(timestamp: number, zone: string): string {
@@ -63,6 +65,21 @@ export function localTime(timestamp: number, zone: string): string {
     format = new Intl.DateTimeFormat("sv-SE", { ...options, timeZone: "UTC" })
   }
   return format.format(timestamp).replace(" ", "T")
+}
+
+/** Format a timestamp in the reader's time zone, as "Thu 24 Dec 02:00". */
+export const readerTime = (time: string, reader = browserTimeZone()) =>
+  shortTime(localTime(Date.parse(time), reader))
+
+/**
+ * Format a timestamp in a schedule's time zone, as "03:00 Europe/Berlin", with the weekday if that differs from the
+ * reader's. Return "" if the reader's clock shows the same time.
+ */
+export function scheduleTime(time: string, zone: string, reader = browserTimeZone()): string {
+  const [there, here] = [zone, reader].map((each) => localTime(Date.parse(time), each))
+  if (there === here) return ""
+  const day = dayOf(there) === dayOf(here) ? "" : `${weekday(dayOf(there))} `
+  return `${day}${timeOfDay(there)} ${zone}`
 }
 
 /** Format the remaining time, such as "in 3 h 20 m". */

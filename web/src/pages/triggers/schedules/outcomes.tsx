@@ -1,8 +1,8 @@
 /** Displays the outcomes of scheduled times, and the reasons that the node gives for them. */
 
 import { count } from "../../../format"
-import { Linked } from "../../../components/basics"
-import { localTime, shortTime } from "./dates"
+import { Linked, renderInlineCode } from "../../../components/basics"
+import { readerTime } from "./dates"
 import { type Outcome, OUTCOME_LABELS } from "./types"
 
 export const OutcomeBadge = ({ outcome }: { outcome: Outcome }) => (
@@ -18,7 +18,8 @@ export const formatOutcomeCounts = (counts: [Outcome, number][]) =>
 
 const TIME = /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g
 
-/** Shows a reason from the log, with its timestamps converted to the schedule's time zone. */
-export const Reason = ({ text, zone }: { text: string; zone: string }) => (
-  <Linked text={text.replace(TIME, (time) => shortTime(localTime(Date.parse(time), zone)))} />
-)
+/** Shows a reason from the log, with its timestamps converted to the reader's time zone. */
+export const Reason = ({ text }: { text: string }) =>
+  renderInlineCode(text.replace(TIME, (time) => readerTime(time))).map((part, place) =>
+    typeof part === "string" ? <Linked key={place} text={part} /> : part,
+  )

@@ -91,7 +91,7 @@ export interface Backfill {
 }
 
 /** Return the schedule's time zone. */
-export const zoneOf = ({ definition: { when } }: Schedule) =>
+export const zoneOf = ({ definition: { when } }: Pick<Schedule, "definition">) =>
   typeof when.zone === "string" ? when.zone : "UTC"
 
 /** The displayed state of a run, or of a scheduled time without a run. The values match the status badge classes. */

@@ -2,8 +2,9 @@
 
 import { apiPath, ENDED, type Execution, post } from "../../../api"
 import { postWithConsent } from "../../../consent"
-import { Dialog, More } from "../../../components/basics"
-import { Form, useIdempotencyKey } from "../../../components/Form"
+import { More, renderInlineCode } from "../../../components/basics"
+import { ConfirmDialog } from "../../../components/Confirmation"
+import { useIdempotencyKey } from "../../../components/Form"
 import { type Query, useQuery } from "../../../live"
 import { go } from "../../../route"
 import type { Delivery } from "../../../triggers/webhooks/types"
@@ -37,31 +38,28 @@ export function ResendDialog({ webhook, delivery, onClose }: ResendDialogProps) 
     return "Delivery resent"
   }
   return (
-    <Dialog title="Resend delivery" onClose={onClose}>
-      <Form work={resend} onDone={onClose}>
-        <p>This starts a new execution with the same request. The original sender gets no response.</p>
-        <div role="status">
-          {execution_id ? (
-            <RepeatedWrites preview={preview} />
-          ) : (
-            <p className="note">This delivery did not start an execution, so no writes will repeat.</p>
-          )}
-        </div>
-        {status && !ENDED.has(status) && (
-          <p className="note wait">
-            The original execution has not ended. Any writes that it has yet to send will also happen twice.
-          </p>
+    <ConfirmDialog
+      title="Resend delivery"
+      button="Resend"
+      isSafe
+      disabled={!!execution_id && !preview.data && !preview.error}
+      work={resend}
+      onClose={onClose}
+    >
+      <p>This starts a new execution with the same request. The original sender gets no response.</p>
+      <div role="status">
+        {execution_id ? (
+          <RepeatedWrites preview={preview} />
+        ) : (
+          <p className="note">This delivery did not start an execution, so no writes will repeat.</p>
         )}
-        <footer>
-          <button type="button" onClick={onClose}>
-            Cancel
-          </button>
-          <button className="primary" disabled={!!execution_id && !preview.data && !preview.error}>
-            Resend
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+      </div>
+      {status && !ENDED.has(status) && (
+        <p className="note wait">
+          The original execution has not ended. Any writes that it has yet to send will also happen twice.
+        </p>
+      )}
+    </ConfirmDialog>
   )
 }
 
@@ -71,7 +69,9 @@ function RepeatedWrites({ preview: { data, error } }: { preview: Query<ForkDryRu
       <p className="note wait">
         {error.status === 404 || error.status === 410
           ? "The original execution is no longer available, so its writes cannot be listed."
-          : `The writes of the original execution cannot be listed (${error.message}).`}{" "}
+          : renderInlineCode(
+              `The writes of the original execution cannot be listed (${error.message}).`,
+            )}{" "}
         Any writes that it sent will repeat.
       </p>
     )

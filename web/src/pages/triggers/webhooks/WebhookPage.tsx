@@ -1,9 +1,8 @@
 /** The page for one webhook: its URL, an example request, its settings and its recent deliveries. */
 
-import { useState } from "react"
 import { apiPath, post } from "../../../api"
-import { Dialog, Fact, ProblemNote } from "../../../components/basics"
-import { Form } from "../../../components/Form"
+import { Fact, ProblemNote } from "../../../components/basics"
+import { ActionButton } from "../../../components/Confirmation"
 import { count } from "../../../format"
 import { useNow, useQuery } from "../../../live"
 import { href } from "../../../route"
@@ -23,21 +22,28 @@ import { TriggerHeader } from "../TriggerHeader"
 import { Deliveries } from "./Deliveries"
 import "./page.css"
 
-export function WebhookPage({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
+export function WebhookPage({ schedule }: { schedule: Schedule }) {
   const { name } = schedule
-  const { data: webhook, error, reload: reloadWebhook } = useQuery<Webhook>(apiPath("webhooks", name))
-  const [isRotating, setRotating] = useState(false)
+  const { data: webhook, error } = useQuery<Webhook>(apiPath("webhooks", name))
   const now = useNow(5000)
-  const rotate = async () => {
-    await post(apiPath("schedules", name, "address"))
-    reloadWebhook()
-    return "URL rotated"
-  }
+
   return (
     <div className="page webhook">
-      <TriggerHeader schedule={schedule} reload={reload}>
+      <TriggerHeader schedule={schedule}>
         <IfPermitted may="workflows:write">
-          <button onClick={() => setRotating(true)}>Rotate URL…</button>
+          <ActionButton
+            work={() => post(apiPath("schedules", name, "address"))}
+            done="URL rotated"
+            confirm={{
+              title: `Rotate the URL of ${name}`,
+              button: "Rotate URL",
+              children: (
+                <p>The current URL stops working immediately. You must give the new URL to every sender.</p>
+              ),
+            }}
+          >
+            Rotate URL…
+          </ActionButton>
         </IfPermitted>
       </TriggerHeader>
       <TriggerWarnings schedule={schedule} now={now} />
@@ -68,16 +74,6 @@ export function WebhookPage({ schedule, reload }: { schedule: Schedule; reload: 
         </div>
       )}
       <Deliveries webhook={name} now={now} />
-      {isRotating && (
-        <Dialog title={`Rotate the URL of ${name}`} onClose={() => setRotating(false)}>
-          <Form work={rotate} onDone={() => setRotating(false)}>
-            <p>The current URL stops working immediately. You must give the new URL to every sender.</p>
-            <footer>
-              <button className="danger">Rotate URL</button>
-            </footer>
-          </Form>
-        </Dialog>
-      )}
     </div>
   )
 }

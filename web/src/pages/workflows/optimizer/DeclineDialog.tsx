@@ -2,8 +2,7 @@
 
 import { useState } from "react"
 import { apiPath, post } from "../../../api"
-import { Dialog } from "../../../components/basics"
-import { Form } from "../../../components/Form"
+import { ConfirmDialog } from "../../../components/Confirmation"
 import { TextField } from "../../../components/fields/SimpleFields"
 import type { OptimizerState, Suggestion } from "./types"
 import { renderSuggestionText } from "./descriptions"
@@ -24,23 +23,24 @@ export function DeclineDialog({ one, of: { id }, onDone, onClose }: SuggestionDi
     return "Suggestion declined"
   }
   return (
-    <Dialog title={`Decline suggestion ${one.number}`} onClose={onClose}>
-      <Form work={decline} onDone={onClose}>
-        <p>
-          <b className="strong">{renderSuggestionText(one.title)}</b> will be suggested again only if the
-          evidence for it doubles.
-        </p>
-        <TextField
-          label="Reason"
-          maxLength={1000}
-          value={reason}
-          onText={setReason}
-          hint="Shown to other users under Past suggestions."
-        />
-        <footer>
-          <button className="primary">Decline</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title={`Decline suggestion ${one.number}`}
+      button="Decline"
+      isSafe
+      work={decline}
+      onClose={onClose}
+    >
+      <p>
+        <b className="strong">{renderSuggestionText(one.title)}</b> will be suggested again only if the
+        evidence for it doubles.
+      </p>
+      <TextField
+        label="Reason"
+        maxLength={1000}
+        value={reason}
+        onText={setReason}
+        hint="Shown to other users under Past suggestions."
+      />
+    </ConfirmDialog>
   )
 }

@@ -2,7 +2,6 @@
 
 import { useEffect, useState } from "react"
 import { apiPath, post, Problem } from "../../../api"
-import { refetchAll } from "../../../live"
 import { renderInlineCode, Dialog, Collapsible, ProblemNote } from "../../../components/basics"
 import { Form } from "../../../components/Form"
 import { CheckField, TextField } from "../../../components/fields/SimpleFields"
@@ -78,7 +77,6 @@ export function ExperimentDialog({
   const selected = suggestions.filter(({ number }) => numbers.includes(number))
   const start = async () => {
     await post(`${path}/try`, { ...bodyOf(), reason })
-    refetchAll()
     onDone()
     return `Testing ${nameSuggestions(numbers)}`
   }

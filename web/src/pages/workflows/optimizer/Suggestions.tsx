@@ -76,10 +76,7 @@ function SuggestionsContent({
   const [dialog, setDialog] = useState<{ verb: "try" | "decline"; one: Suggestion; of: OptimizerState }>()
   const now = useNow(10_000)
   const top = useRef<HTMLParagraphElement>(null)
-  const onDone = () => {
-    reload()
-    setTimeout(() => top.current?.focus()) // The focused button is about to disappear.
-  }
+  const onDone = () => setTimeout(() => top.current?.focus()) // The focused button is about to disappear.
   const isReleasing = !!known && !!runningRelease(known)
   const [title, text] = explainNoSuggestions(of)
   return (
@@ -95,7 +92,7 @@ function SuggestionsContent({
           <button className="quiet" aria-disabled={isLooking} onClick={look}>
             <RefreshCw size={13} aria-hidden="true" /> Analyze again
           </button>
-          <AutoOptimizeSwitch of={of} onDone={reload} />
+          <AutoOptimizeSwitch of={of} />
         </div>
       </header>
       <ProblemNote problem={problem} />
