@@ -103,7 +103,8 @@ def test_a_user_requests_a_temporary_role_gets_it_and_loses_it(people: TenantUse
     expect(answer).to_contain_text("Allowed")
     expect(answer).to_contain_text("the big day")
     row.get_by_role("button", name="Revoke the grant").click()
-    row.page.get_by_role("button", name="Revoke grant").click()
+    row.page.get_by_text("immediately loses").click()  # must not open the row behind the dialog
+    row.page.get_by_role("button", name="Revoke grant").press("Enter")
     expect(row).to_have_count(0)
     expect(answer).to_contain_text("Denied")
 

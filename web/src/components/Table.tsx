@@ -2,9 +2,20 @@
 
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { pluralize } from "../format"
-import { type KeyboardEvent, type ReactNode, useEffect, useLayoutEffect, useRef, useState } from "react"
+import {
+  type KeyboardEvent,
+  type ReactNode,
+  type SyntheticEvent,
+  useEffect,
+  useLayoutEffect,
+  useRef,
+  useState,
+} from "react"
 
 const ROW_HEIGHT = 37
+
+/** React bubbles the events of a dialog that a cell has opened, although the dialog is outside the table. */
+const isFromDialog = ({ currentTarget, target }: SyntheticEvent) => !currentTarget.contains(target as Node)
 
 interface CountProps {
   of: string
@@ -73,6 +84,7 @@ export function Table<T>(props: TableProps<T>) {
     virtual.scrollToIndex(rows.indexOf(row))
   }
   const onKeyDown = (event: KeyboardEvent) => {
+    if (isFromDialog(event)) return
     const rowIndex = rows.findIndex((row) => id(row) === current)
     const page = Math.max(1, last - first - 2)
     const steps: Record<string, number> = {
@@ -127,6 +139,7 @@ export function Table<T>(props: TableProps<T>) {
                 aria-selected={marked?.has(id(row))}
                 style={{ height: rowHeight, transform: `translateY(${start}px)` }}
                 onClick={(event) => {
+                  if (isFromDialog(event)) return
                   setCurrent(id(row))
                   if (!(event.target as HTMLElement).closest("a, input, label, button")) props.onOpen(row)
                 }}

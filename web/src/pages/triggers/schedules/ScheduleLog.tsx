@@ -49,7 +49,7 @@ interface ItemProps {
 }
 
 function FailureMessage({ id }: { id: string }) {
-  const { data } = useQuery<Execution>(apiPath("executions", id), { gap_ms: 5000 })
+  const { data } = useQuery<Execution>(apiPath("executions", id), { live: false })
   return (
     data?.error && (
       <p className="bad">
