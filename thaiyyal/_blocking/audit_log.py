@@ -31,6 +31,7 @@ class SyncAudit(BlockingCalls):
         target: str | None = None,
         tenant: str | None = None,
         refused: bool = False,
+        partial: bool = False,
         since: float | None = None,
         until: float | None = None,
         limit: int = 50,
@@ -41,7 +42,8 @@ class SyncAudit(BlockingCalls):
         """Return a page of records, newest first, and the cursor for the next page.
 
         Even a page with fewer than `limit` records can have a cursor. Each partition has its own log, and the default
-        for `partition` is the one in which the tenant lives.
+        for `partition` is the one in which the tenant lives. With `partial`, the filters `who`, `action` and `target`
+        match substrings in any case.
         """
         return self._wait(
             self._calls.list(
@@ -50,6 +52,7 @@ class SyncAudit(BlockingCalls):
                 target=target,
                 tenant=tenant,
                 refused=refused,
+                partial=partial,
                 since=since,
                 until=until,
                 limit=limit,

@@ -1,10 +1,14 @@
 import { expect, test } from "vitest"
-import { describeOperation, operationOf } from "./operationNames"
+import { describeOperation, renamedOperationsWith } from "./operationNames"
 
 test.each([
   ["startExecution", "start execution"],
   ["holdCall", "create change request"],
   ["putGoal", "put SLO"],
-])("%s is shown as %s, and a filter accepts both", (id, name) => {
-  expect([describeOperation(id), operationOf(name), operationOf(id)]).toEqual([name, id, id])
+])("%s is shown as %s", (id, name) => {
+  expect(describeOperation(id)).toBe(name)
+})
+
+test("a renamed operation is found by part of its displayed name", () => {
+  expect(renamedOperationsWith("slo")).toEqual(["deleteGoal", "putGoal"])
 })

@@ -39,7 +39,6 @@ export const describeOperation = (operation: string) =>
     ? NAMES[operation]
     : operation.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
 
-/** Convert a displayed name to its operation ID. An ID is returned unchanged. */
-export const operationOf = (name: string) =>
-  Object.keys(NAMES).find((id) => NAMES[id].toLowerCase() === name.toLowerCase()) ??
-  name.replace(/ +(.)/g, (_, letter: string) => letter.toUpperCase())
+/** Return the IDs that do not resemble their displayed name, where that name contains the text. */
+export const renamedOperationsWith = (text: string) =>
+  Object.keys(NAMES).filter((id) => NAMES[id].toLowerCase().includes(text.toLowerCase()))

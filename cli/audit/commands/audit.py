@@ -43,6 +43,7 @@ command = CommandGroup()
 @click.option("--who", metavar="TEXT", help="Only callers whose name contains TEXT.")
 @click.option("--action", metavar="NAME", help="Only this API operation, such as startExecution.")
 @click.option("--target", metavar="ID", help="Only actions on this resource.")
+@click.option("--partial", is_flag=True, help="Match part of --who, --action and --target, in any case.")
 @click.option("--tenant", metavar="NAME", help="Only this tenant's records.")
 @partition_option
 @click.option("--refused", is_flag=True, help="Only denied or rejected requests.")
@@ -85,7 +86,8 @@ def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
             drops=("FROM", "NUMBER"),
         )
     else:
-        note("no records")
+        is_exact = not wanted["partial"] and any(wanted[name] for name in ("who", "action", "target"))
+        note("no records" + "; add --partial to match part of a name, in any case" * is_exact)
     _note_other_partitions(addresses, wanted)
 
 

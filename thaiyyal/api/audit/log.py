@@ -35,6 +35,7 @@ class AuditCalls:
         target: str | None = None,
         tenant: str | None = None,
         refused: bool = False,
+        partial: bool = False,
         since: float | None = None,
         until: float | None = None,
         limit: int = 50,
@@ -44,7 +45,8 @@ class AuditCalls:
         """Return a page of records, newest first, and the cursor for the next page.
 
         Even a page with fewer than `limit` records can have a cursor. Each partition has its own log, and the default
-        for `partition` is the one in which the tenant lives.
+        for `partition` is the one in which the tenant lives. With `partial`, the filters `who`, `action` and `target`
+        match substrings in any case.
         """
         query = _query_params(
             who=who,
@@ -56,7 +58,11 @@ class AuditCalls:
             cursor=cursor,
             partition=partition,
         )
-        query |= {"limit": str(limit)} | ({"refused": "1"} if refused else {})
+        query |= (
+            {"limit": str(limit)}
+            | ({"refused": "1"} if refused else {})
+            | ({"partial": "1"} if partial else {})
+        )
         response = await self._connection.call("GET", "/v1/audit", query=query)
         return tuple(response["records"]), response["cursor"]
 

@@ -69,7 +69,7 @@ class AccessRegistry:
             else ""
         )
         token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
-        command = CreateApiToken(token)
+        command = CreateApiToken(token, audits_name=self._coordinator.state.level >= LEVEL_0_24)
         created: ApiToken = await self._coordinator.commands.propose(command, size=len(token.name) + 200)
         return created
 
@@ -98,7 +98,10 @@ class AccessRegistry:
 
     async def revoke(self, id: str) -> None:
         """Revoke a token. Raises `NotFound`."""
-        await self._coordinator.commands.propose(RevokeApiToken(id))
+        state = self._coordinator.state
+        token = state.access.tokens.get(id) if state.level >= LEVEL_0_24 else None
+        about = f"{token.name}: {token.role} in {token.tenant}" if token is not None else ""
+        await self._coordinator.commands.propose(RevokeApiToken(id, about))
 
     async def record_usage(self, ids: list[str]) -> None:
         """Update the time of last use of these tokens."""

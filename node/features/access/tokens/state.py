@@ -50,14 +50,16 @@ class CreateApiToken(Command, frozen=True, tag=100):
 
     is_shared = True
     token: ApiToken
+    audits_name: bool = False  # From feature level 21 on.
 
     def apply(self, context: ApplyContext) -> CommandResponse:
         return context.state.access.create(self.token, context.now, context.state.limits.access)
 
     def audit_description(self) -> AuditDescription:
         only = ", documents only" * self.token.documents_only + ", deploys code" * self.token.deploys
+        name = f"{self.token.name}: " * self.audits_name
         return AuditDescription(
-            "createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}{only}"
+            "createApiToken", self.token.id, f"{name}{self.token.role} in {self.token.tenant}{only}"
         )
 
 
@@ -66,13 +68,14 @@ class RevokeApiToken(Command, frozen=True, tag=101):
 
     is_shared = True
     id: str
+    about: str = ""  # The token's name and role, for the audit log. From feature level 21 on.
 
     def apply(self, context: ApplyContext) -> CommandResponse:
         context.state.access.revoke(self.id)
         return None
 
     def audit_description(self) -> AuditDescription:
-        return AuditDescription("revokeApiToken", self.id)
+        return AuditDescription("revokeApiToken", self.id, self.about)
 
 
 class ApiTokensUsed(InternalCommand, frozen=True, tag=102):

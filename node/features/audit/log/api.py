@@ -87,6 +87,13 @@ async def list_records(
     who: Annotated[str, Doc("Select callers whose subject contains this text.")] = "",
     action: Annotated[str, Doc("Filter by API operation, given as its operationId.")] = "",
     target: Annotated[str, Doc("Filter by the ID or name of the target.")] = "",
+    partial: Annotated[
+        bool,
+        Doc(
+            "1 matches `who`, `action` and `target` as substrings in any case. `action` can then list up to 50 "
+            "alternatives, separated by commas, and `target` also searches `about`."
+        ),
+    ] = False,
     refused: Annotated[bool, Doc("1 returns only denied or rejected calls.")] = False,
     since: _Since = 0.0,
     until: _Until = 0.0,
@@ -106,6 +113,7 @@ async def list_records(
         who=who,
         action=action,
         target=target,
+        partial=partial,
         refused=refused,
         since=since,
         until=until,

@@ -7,12 +7,14 @@ and an execution's history is compared with another voter's copy.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.caller import Caller
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
@@ -48,6 +50,8 @@ NEWEST: Final = (1 << 63) - 1
 _SLICE: Final = 512
 _EXPORT_EVENTS: Final = 1_000
 _CALL_BYTES: Final = 1_000
+_ACTION_PARTS_MAX: Final = 50
+_EXECUTION_ID: Final = re.compile(r"[0-9a-f]{26}")
 
 _encode_event: Final = msgspec.json.Encoder().encode
 
@@ -67,17 +71,26 @@ class AuditFilter(Struct, frozen=True, array_like=True, kw_only=True):
     since: float = 0.0
     until: float = 0.0
     """The end time, or 0 for no limit."""
+    partial: bool = False
+    """Whether `who`, `action` and `target` match substrings in any case. From feature level 21 on."""
 
     def to_reader_filter(self) -> AuditRecordFilter:
         """Convert this filter to the form that the audit log reader takes."""
-        return AuditRecordFilter(
-            tenant=self.tenant,
-            who=self.who,
-            actions=frozenset([self.action] if self.action else []),
-            target=self.target,
-            refused=self.refused,
-            since_ms=self.since * 1000,
-            until_ms=self.until * 1000,
+        common = AuditRecordFilter(
+            tenant=self.tenant, refused=self.refused, since_ms=self.since * 1000, until_ms=self.until * 1000
+        )
+        if not self.partial:
+            actions = frozenset([self.action] if self.action else [])
+            return replace(common, who=self.who, actions=actions, target=self.target)
+        target = self.target.casefold()
+        is_indexed = _EXECUTION_ID.fullmatch(target) is not None
+        parts = self.action.casefold().replace(" ", "").split(",")
+        return replace(
+            common,
+            who_part=self.who.casefold(),
+            action_parts=tuple(filter(None, parts))[:_ACTION_PARTS_MAX],
+            target=target if is_indexed else "",
+            target_part="" if is_indexed else target,
         )
 
 

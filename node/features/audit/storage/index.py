@@ -94,10 +94,10 @@ class SegmentIndex:
     def blocks_with(self, criteria: AuditRecordFilter) -> list[int]:
         """Return the blocks that may contain matching records, oldest first. The target is not checked here."""
         head, found = self.head, -1
-        if criteria.who:
-            found &= _blocks_of_names(head.callers, [name for name in head.callers if criteria.who in name])
-        if criteria.actions:
-            found &= _blocks_of_names(head.actions, criteria.actions)
+        if criteria.who or criteria.who_part:
+            found &= _blocks_of_names(head.callers, filter(criteria.matches_caller, head.callers))
+        if criteria.actions or criteria.action_parts:
+            found &= _blocks_of_names(head.actions, filter(criteria.matches_action, head.actions))
         if criteria.tenant is not None:
             found &= _blocks_of_names(head.tenants, [criteria.tenant])
         if criteria.refused:

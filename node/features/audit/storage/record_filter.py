@@ -24,16 +24,33 @@ class AuditRecordFilter(Struct, frozen=True, kw_only=True):
     since_ms: float = 0.0
     until_ms: float = 0.0
     """The exclusive end time, or 0 for none."""
+    who_part: str = ""
+    """A substring of the subject. Like the next two fields, it is casefolded, and matches in any case."""
+    action_parts: tuple[str, ...] = ()
+    """Substrings of which the action must contain one."""
+    target_part: str = ""
+    """A substring of the details, followed by a space and the target."""
 
     def matches(self, record: AuditRecord) -> bool:
         """Return whether the record meets all criteria."""
         return (
             self.tenant in (None, record.tenant)
-            and self.who in record.who
-            and (not self.actions or record.action in self.actions)
+            and self.matches_caller(record.who)
+            and self.matches_action(record.action)
+            and (not self.target_part or self.target_part in f"{record.about} {record.target}".casefold())
             and self.target in ("", record.target)
             and not (self.refused and record.outcome in (DONE, REPEATED))
             and self.overlaps(record.at, record.at)
+        )
+
+    def matches_caller(self, subject: str) -> bool:
+        """Return whether a record with this subject can match."""
+        return self.who in subject and (not self.who_part or self.who_part in subject.casefold())
+
+    def matches_action(self, action: str) -> bool:
+        """Return whether a record with this action can match."""
+        return (not self.actions or action in self.actions) and (
+            not self.action_parts or any(part in action.casefold() for part in self.action_parts)
         )
 
     def needles(self) -> list[list[bytes]]:

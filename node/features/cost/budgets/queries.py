@@ -16,7 +16,7 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.interface.authorization import workflow_of
 from node.coordinator.interface.runtime import scan_in_chunks
 from node.errors import NotFound, RequestInvalid, ThaiyyalError
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.cost.budgets import state
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import sample_notice_inputs
@@ -125,7 +125,14 @@ class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
             and leader.deferred_starts.takes_over(self.key[0], known.changed_by, by)
         )
         await leader.commands.propose(
-            state.PutBudget(self.key, terms, known.revision if known else 0, by, takes_over)
+            state.PutBudget(
+                self.key,
+                terms,
+                known.revision if known else 0,
+                by,
+                takes_over,
+                _audit_details(leader, self.key, terms),
+            )
         )
         with suppress(ThaiyyalError):  # The budget is already saved, and the next check evaluates it.
             await evaluate_budgets(leader, [self.key])
@@ -140,9 +147,18 @@ class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
     key: BudgetKey
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
-        if not in_doubt or self.key in BUDGETS.of(leader.state):
-            await leader.commands.propose(state.DeleteBudget(self.key))
+        known = BUDGETS.of(leader.state).get(self.key)
+        if not in_doubt or known is not None:
+            about = _audit_details(leader, self.key, known.terms) if known is not None else ""
+            await leader.commands.propose(state.DeleteBudget(self.key, about))
         _wake(leader)
+
+
+def _audit_details(leader: Coordinator, key: BudgetKey, terms: BudgetTerms) -> str:
+    """Describe a budget for the audit log, or return "" while some voters would leave that out of their record."""
+    if leader.state.level < LEVEL_0_24:
+        return ""
+    return " ".join(filter(None, (terms.amount, currency_of(leader.state), "per", key[2])))
 
 
 def _wake(leader: Coordinator) -> None:

@@ -54,6 +54,7 @@ class PutBudget(Command, frozen=True, tag=385):
     revision: int
     by: str
     takes_over: bool = False  # `by` becomes the owner of an unchanged budget. From feature level 20 on.
+    about: str = ""  # The amount, for the audit log. From feature level 21 on.
 
     def apply(self, context: ApplyContext) -> Budget:
         rows, (tenant, workflow, _) = BUDGETS.of(context.state), self.key
@@ -84,7 +85,7 @@ class PutBudget(Command, frozen=True, tag=385):
         return rows[self.key]
 
     def audit_description(self) -> AuditDescription:
-        return AuditDescription("putBudget", budget_id(self.key), of_cluster=True)
+        return AuditDescription("putBudget", budget_id(self.key), self.about, of_cluster=True)
 
 
 class DeleteBudget(Command, frozen=True, tag=386):
@@ -93,6 +94,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
     feature_level = COST_LEVEL
     tenant_from = ("key", "tenant")
     key: BudgetKey
+    about: str = ""  # The amount, for the audit log. From feature level 21 on.
 
     def apply(self, context: ApplyContext) -> None:
         if BUDGETS.of(context.state).drop(self.key) is None:
@@ -100,7 +102,7 @@ class DeleteBudget(Command, frozen=True, tag=386):
         report_deletion(context.state, self.key[0], "budget", budget_id(self.key))
 
     def audit_description(self) -> AuditDescription:
-        return AuditDescription("deleteBudget", budget_id(self.key), of_cluster=True)
+        return AuditDescription("deleteBudget", budget_id(self.key), self.about, of_cluster=True)
 
 
 class BudgetVerdict(Struct, array_like=True, frozen=True):

@@ -4,15 +4,18 @@ interface FilterFieldProps {
   name: string
   value: string | null
   hint: string
+  /** The ID of a `datalist` with suggestions. */
+  list?: string
   onSet: (name: string, value: string) => void
 }
 
-export function FilterField({ name, value, hint, onSet }: FilterFieldProps) {
+export function FilterField({ name, value, hint, list, onSet }: FilterFieldProps) {
   return (
     <input
       key={value}
       data-filter=""
       type="search"
+      list={list}
       placeholder={hint}
       aria-label={hint}
       defaultValue={value ?? ""}

@@ -1,7 +1,7 @@
 /** The Audit page: audit records, streams, the archive and compliance reports. */
 
-import { useEffect } from "react"
-import { useQuery, useVisible } from "../../live"
+import { useState } from "react"
+import { usePolling, useQuery } from "../../live"
 import { ProblemNote, StatusMark, Tabs } from "../../components/basics"
 import { go, useRoute } from "../../route"
 import { Archive, type AuditStatus, countProblems } from "./Archive"
@@ -10,18 +10,14 @@ import { RecordDialog } from "./RecordDialog"
 import { Records } from "./Records"
 import { Reports } from "./Reports"
 import { type AuditStream, Streams } from "./Streams"
+import { VerifyDialog } from "./VerifyDialog"
 
 const POLL_MS = 3000
 
 /** Poll `path` while the page is visible, because lag and failures change without any change in cluster state. */
 function usePolled<T>(path: string) {
   const query = useQuery<T>(path, { live: false })
-  const isVisible = useVisible()
-  useEffect(() => {
-    if (!isVisible) return
-    const timer = setInterval(query.reload, POLL_MS)
-    return () => clearInterval(timer)
-  }, [query.reload, isVisible])
+  usePolling(query.reload, POLL_MS)
   return query
 }
 
@@ -35,6 +31,7 @@ export default function AuditPage() {
   const { query } = useRoute()
   const { data: status, error } = usePolled<AuditStatus>("/v1/audit/status")
   const streams = usePolled<{ streams: AuditStream[] }>("/v1/audit/streams")
+  const [isVerifying, setVerifying] = useState(false)
   const tabs = [
     ["records", "Records"],
     ["streams", tabTitle("Streams", !!streams.data?.streams.some(({ state }) => state === "down"))],
@@ -52,7 +49,11 @@ export default function AuditPage() {
             Last trusted timestamp: <AuditTime time={status.outside_time} />
           </span>
         )}
+        <div className="actions">
+          <button onClick={() => setVerifying(true)}>Verify log</button>
+        </div>
       </header>
+      {isVerifying && <VerifyDialog onClose={() => setVerifying(false)} />}
       <Tabs
         tabs={tabs}
         chosen={tab}

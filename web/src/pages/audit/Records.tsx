@@ -2,7 +2,7 @@
 
 import { useState } from "react"
 import { count } from "../../format"
-import { describeOperation, operationOf } from "../../operationNames"
+import { describeOperation, renamedOperationsWith } from "../../operationNames"
 import { Empty, ExecutionId, ProblemNote } from "../../components/basics"
 import { FilterField } from "../../components/fields/FilterField"
 import { Count, Table } from "../../components/Table"
@@ -11,6 +11,7 @@ import { href, updateQueryParams, useRoute } from "../../route"
 import { useSession } from "../../session"
 import { type RecordRange, formatRanges, AuditTime } from "./components"
 import { type AuditRecord, useAuditSearch } from "./search"
+import { closestTo, type Suggestions, useSuggestions } from "./suggestions"
 
 const FIELDS = { who: "Actor", action: "Action", target: "Target" }
 const TIMES = { since: "Since", until: "Until" }
@@ -22,12 +23,13 @@ function filterOf(query: URLSearchParams): string {
   const filter = new URLSearchParams()
   for (const name of [...Object.keys(FIELDS), "tenant", "refused"]) {
     const value = query.get(name)
-    if (value) filter.set(name, name === "action" ? operationOf(value) : value)
+    if (value) filter.set(name, name === "action" ? [value, ...renamedOperationsWith(value)].join() : value)
   }
   for (const name of Object.keys(TIMES)) {
     const time = Date.parse(localTimeAt(query.get(name) ?? "", "UTC") + "Z")
     if (time > 0) filter.set(name, `${time / 1000}`)
   }
+  if (Object.keys(FIELDS).some((name) => filter.has(name))) filter.set("partial", "1")
   return filter.toString()
 }
 
@@ -37,11 +39,26 @@ export function Records({ gone }: { gone: RecordRange[] }) {
   const filter = filterOf(query)
   const { found, isSearching, error, onView } = useAuditSearch(filter)
   const records = found?.records ?? NONE
+  const suggestions = useSuggestions(query.get("tenant"))
   return (
     <>
       <div className="filters">
         {Object.entries({ ...FIELDS, ...(everywhere && { tenant: "Tenant" }) }).map(([name, hint]) => (
-          <FilterField key={name} name={name} value={query.get(name)} hint={hint} onSet={set} />
+          <FilterField
+            key={name}
+            name={name}
+            value={query.get(name)}
+            hint={hint}
+            list={name in FIELDS ? `audit-${name}` : undefined}
+            onSet={set}
+          />
+        ))}
+        {Object.entries(suggestions).map(([name, values]) => (
+          <datalist key={name} id={`audit-${name}`}>
+            {values.map((value) => (
+              <option key={value} value={value} />
+            ))}
+          </datalist>
         ))}
         {Object.entries(TIMES).map(([name, label]) => (
           <TimeFilter key={name} name={name} label={label} value={query.get(name) ?? ""} />
@@ -81,6 +98,7 @@ export function Records({ gone }: { gone: RecordRange[] }) {
       ) : (
         found?.cursor === null && (
           <Empty title="No matching records">
+            <SimilarValues suggestions={suggestions} />
             <p>
               The audit log records workflow starts, changes, logins and denied calls. Most reads are not
               recorded.
@@ -107,6 +125,25 @@ export function Records({ gone }: { gone: RecordRange[] }) {
   )
 }
 
+/** Offers the values that resemble a filter which matches nothing. */
+function SimilarValues({ suggestions }: { suggestions: Suggestions }) {
+  const { query } = useRoute()
+  const similar = Object.entries(suggestions).flatMap(([name, values]) =>
+    closestTo(query.get(name) ?? "", values).map((value) => [name, value]),
+  )
+  if (!similar.length) return null
+  return (
+    <div className="actions" role="group" aria-label="Suggestions">
+      Did you mean:
+      {similar.map(([name, value]) => (
+        <button key={name + value} onClick={() => set(name, value)}>
+          {value}
+        </button>
+      ))}
+    </div>
+  )
+}
+
 function Cells({ record }: { record: AuditRecord }) {
   return (
     <>
@@ -123,7 +160,7 @@ function Cells({ record }: { record: AuditRecord }) {
         {describeOperation(record.action)}
         {(record.count ?? 1) > 1 && <small> × {count(record.count!)}</small>}
       </span>
-      <span role="gridcell" className="mono" title={record.target}>
+      <span role="gridcell" className="mono" title={[record.about, record.target].join(" ").trim()}>
         {record.about} <Target target={record.target} />
       </span>
       <span role="gridcell">

@@ -6,15 +6,8 @@ import { apiPath, get, type Problem } from "../../api"
 import { save } from "../../files"
 import { pluralize } from "../../format"
 import { useQuery } from "../../live"
-import {
-  runWithToast,
-  renderInlineCode,
-  Empty,
-  Collapsible,
-  More,
-  ProblemNote,
-  StatusMark,
-} from "../../components/basics"
+import { renderInlineCode, Empty, Collapsible, More, ProblemNote, StatusMark } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
 import { updateQueryParams, useRoute } from "../../route"
 import { useSession } from "../../session"
@@ -247,7 +240,7 @@ function ReportView({ params }: { params: ReportParams }) {
         ...(report.processing ? ["The download includes the record of processing activities."] : []),
       ].map((note) => (
         <p key={note} className="hint">
-          {note}
+          {renderInlineCode(note)}
         </p>
       ))}
     </>
@@ -255,20 +248,14 @@ function ReportView({ params }: { params: ReportParams }) {
 }
 
 function DownloadButton({ params }: { params: ReportParams }) {
-  const [isBusy, setBusy] = useState(false)
   const download = async () => {
     const files = await pollUntilReady<Record<string, string>>(pathOf(params, "files"), "files", () => {})
     save({ name: `${params.standard}-${params.from}-${params.to}.zip`, content: () => zipOf(files) })
   }
-  const click = async () => {
-    setBusy(true)
-    await runWithToast("Report downloaded. Unzip it and open index.html.", download)
-    setBusy(false)
-  }
   return (
-    <button disabled={isBusy} onClick={() => void click()}>
+    <ActionButton work={download} done="Report downloaded. Unzip it and open index.html.">
       <Download size={14} aria-hidden="true" /> Download signed report
-    </button>
+    </ActionButton>
   )
 }
 

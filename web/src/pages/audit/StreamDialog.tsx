@@ -11,7 +11,7 @@ const FORMATS: [string, string][] = [
   ["ocsf", "OCSF"],
 ]
 
-export function StreamDialog({ onSaved, onClose }: { onSaved: () => void; onClose: () => void }) {
+export function StreamDialog({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState("")
   const [url, setUrl] = useState("")
   const [format, setFormat] = useState("plain")
@@ -19,7 +19,6 @@ export function StreamDialog({ onSaved, onClose }: { onSaved: () => void; onClos
   const create = async () => {
     const body = { to: url.trim(), as: format, header_secret: secret.trim() || undefined }
     await send("PUT", apiPath("audit", "streams", name), body)
-    onSaved()
     return "Stream created"
   }
   return (

@@ -5,14 +5,8 @@ import { apiPath, post } from "../../api"
 import { ago, count, duration, pluralize } from "../../format"
 import { describeOperation } from "../../operationNames"
 import { type Query, useNow } from "../../live"
-import {
-  runWithToast,
-  renderInlineCode,
-  Empty,
-  Collapsible,
-  ProblemNote,
-  StatusMark,
-} from "../../components/basics"
+import { renderInlineCode, Empty, Collapsible, ProblemNote, StatusMark } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { type PartialView, UnavailablePartitions } from "../../components/UnavailablePartitions"
 import { IfPermitted } from "../../session"
 import { MetricList } from "./Archive"
@@ -40,7 +34,7 @@ export interface AuditStream {
   gone_total: number
 }
 
-export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] } & PartialView>) {
+export function Streams({ data, error }: Query<{ streams: AuditStream[] } & PartialView>) {
   const [isCreating, setCreating] = useState(false)
   return (
     <>
@@ -56,24 +50,21 @@ export function Streams({ data, error, reload }: Query<{ streams: AuditStream[] 
           </IfPermitted>
         </Empty>
       )}
-      {isCreating && <StreamDialog onSaved={reload} onClose={() => setCreating(false)} />}
+      {isCreating && <StreamDialog onClose={() => setCreating(false)} />}
       <div className="cards">
         {data?.streams.map((stream) => (
-          <StreamCard key={`${stream.of}/${stream.name}`} stream={stream} onChanged={reload} />
+          <StreamCard key={`${stream.of}/${stream.name}`} stream={stream} />
         ))}
       </div>
     </>
   )
 }
 
-function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () => void }) {
+function StreamCard({ stream }: { stream: AuditStream }) {
   const now = useNow(1000, stream.failing_since !== null)
   const isPaused = stream.state === "paused"
   const path = apiPath("audit", "streams", stream.name, isPaused ? "resume" : "pause")
-  const togglePaused = () =>
-    runWithToast(isPaused ? "Stream resumed" : "Stream paused", () =>
-      post(stream.of ? `${path}?${new URLSearchParams({ of: stream.of })}` : path),
-    ).then(onChanged)
+  const togglePaused = () => post(stream.of ? `${path}?${new URLSearchParams({ of: stream.of })}` : path)
   const tags = [
     stream.tenant && `tenant ${stream.tenant}`,
     stream.as !== "plain" && `${stream.as.toUpperCase()} format`,
@@ -86,7 +77,9 @@ function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () 
         <h2>{stream.name}</h2>
         <StatusMark status={stream.state} />
         <IfPermitted may="access:manage">
-          <button onClick={() => void togglePaused()}>{isPaused ? "Resume" : "Pause"}</button>
+          <ActionButton work={togglePaused} done={isPaused ? "Stream resumed" : "Stream paused"}>
+            {isPaused ? "Resume" : "Pause"}
+          </ActionButton>
         </IfPermitted>
       </header>
       <p className="mono">{stream.to}</p>
@@ -126,7 +119,7 @@ function StreamCard({ stream, onChanged }: { stream: AuditStream; onChanged: () 
                   to <RecordLink number={one.last} />
                 </>
               )}
-              : {one.why}
+              : {renderInlineCode(one.why)}
             </p>
           ))}
         </Collapsible>
