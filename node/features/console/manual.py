@@ -1,4 +1,4 @@
-"""Loads the manual's Markdown pages into memory once, and derives the index that the command palette searches."""
+"""Loads the manual's Markdown pages into memory once, and derives the indexes that the console searches."""
 
 from __future__ import annotations
 
@@ -25,16 +25,23 @@ _LINK: Final = re.compile(r"\[([^\]]*)\]\([^)]*\)")
 
 @cache
 def read_manual(docs: Path = _DOCS) -> Mapping[str, StaticFile]:
-    """Return the index as `manual.json`, and each page under a name such as `manual.guides.webhooks.md`."""
+    """Return each page under a name such as `manual.guides.webhooks.md`, and two indexes.
+
+    `manual.json` has the titles and keywords. `manual.text.json` has the Markdown by path, for the full-text search.
+    """
     pages = {file.relative_to(docs).as_posix(): file.read_bytes() for file in sorted(docs.rglob("*.md"))}
-    index = [
-        entry
+    texts = {
+        path: content.decode()
         for folder in _INDEXED_FOLDERS
         for path, content in pages.items()
-        if path.startswith(f"{folder}/") and (entry := _index_entry(path, content.decode()))
-    ]
+        if path.startswith(f"{folder}/")
+    }
+    index = [entry for path, text in texts.items() if (entry := _index_entry(path, text))]
     files = {PREFIX + path.replace("/", "."): static_file(content, ".md") for path, content in pages.items()}
-    return files | {f"{PREFIX}json": static_file(json.dumps(index).encode(), ".json")}
+    return files | {
+        f"{PREFIX}json": static_file(json.dumps(index).encode(), ".json"),
+        f"{PREFIX}text.json": static_file(json.dumps(texts).encode(), ".json"),
+    }
 
 
 def _index_entry(path: str, markdown: str) -> dict[str, str] | None:

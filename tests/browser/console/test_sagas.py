@@ -113,5 +113,5 @@ def test_a_delayed_execution_is_started_and_found_by_its_business_key(
     expect(rows).to_have_count(1)
     page.keyboard.press("Control+k")
     page.get_by_role("combobox", name="Go to").fill("invoice/2027/17")
-    page.get_by_role("option", name="Execution with this business key").click()
+    page.get_by_role("option", name="invoice / 2027/17").click()
     expect(fact(page, "Business key")).to_have_text("2027/17")

@@ -46,6 +46,15 @@ def test_every_way_to_start_gives_the_same_digest(admin, field, key):
     assert admin.run(flow(call, **PERSONAL), inputs)["error"]["code"] == "key_in_use"
 
 
+def test_a_personal_key_finds_its_execution_but_a_part_of_it_does_not(admin):
+    admin.register("found", flow(WAIT, policy={"key": "inputs.email"}, **PERSONAL))
+    holder = admin.start("found", {"email": "xyzzy@example.net"})
+    for lookup in ("xyzzy@example.net", "found%20/%20xyzzy@example.net"):
+        [listed] = admin.get(f"/v1/executions?lookup={lookup}")["executions"]
+        assert (listed["id"], listed["business_key"]) == (holder["id"], holder["business_key"])
+    assert admin.get("/v1/executions?text=xyzzy")["executions"] == []
+
+
 def test_a_child_fails_if_its_limit_has_no_key_but_not_if_the_key_is_empty(admin):
     limit = {"max": 1, "key": "inputs.note.shop", "scope": "workflow"}
     admin.register("limited", flow(ECHO, policy={"concurrency": limit}, **PERSONAL))

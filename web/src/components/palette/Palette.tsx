@@ -4,22 +4,18 @@ import { useEffect, useMemo, useState } from "react"
 import type { Workflow } from "../../api"
 import { useQuery } from "../../live"
 import { PAGES } from "../../pages"
+import { useManualSearch } from "../../pages/manual/useManualSearch"
 import { href } from "../../route"
 import { useSession } from "../../session"
 import { Dialog } from "../basics"
 import { listOf, useAllRows } from "../pagination"
 import { ACTIONS } from "./actions"
-import { search, type Searchable } from "./search"
+import { type Result, search, type Searchable } from "./search"
+import { useExecutionResults } from "./useExecutionResults"
 
 const WORKFLOWS = listOf<Workflow>("workflows")
-const EXECUTION_ID = /^(?=.*\d)[0-9a-f]{6,26}$/
-
-interface Result {
-  title: string
-  about: string
-  target: string
-  summary?: string
-}
+const FULL_TEXT_MATCHES_MAX = 5
+const MANUAL = "Manual"
 
 interface ManualPage {
   /** The path of the Markdown file below `docs/`. */
@@ -36,7 +32,7 @@ function useResults(text: string): [Result[], boolean] {
   const { rows: workflows, isWhole } = useAllRows("/v1/workflows", WORKFLOWS)
   const { data: manual, error } = useQuery<ManualPage[]>("/assets/manual.json", { live: false })
   const { permissions } = useSession().who
-  const results = useMemo(() => {
+  const named = useMemo(() => {
     const isPermitted = ({ may }: { may: string }) => permissions.includes(may)
     const entries = [
       ...PAGES.filter(isPermitted).map(({ name, title, keywords, key }): Entry => {
@@ -47,44 +43,51 @@ function useResults(text: string): [Result[], boolean] {
         const target = href(["workflows", id])
         return { kind: "workflow", title: name || id, id, about: `Workflow ${id}`, target }
       }),
-      // Manual pages wait for the workflows, so that an early Enter does not open one instead of a workflow.
-      ...(isWhole && manual ? manual : []).map((page): Entry => ({
+      ...(manual ?? []).map((page): Entry => ({
         ...page,
         kind: "manual",
-        about: "Manual",
+        about: MANUAL,
         target: href(["manual", ...page.path.replace(/\.md$/, "").split("/")]),
       })),
     ]
-    const found: Result[] = search(entries, text)
-    const id = text.trim().toLowerCase()
-    if (EXECUTION_ID.test(id))
-      found.unshift({ title: id, about: "Execution", target: href(["executions", id]) })
-    const address = text.trim()
-    if (workflows.some(({ id }) => address.startsWith(`${id}/`) && address !== `${id}/`))
-      found.unshift({
-        title: address,
-        about: "Execution with this business key",
-        target: href(["executions", address]),
-      })
-    return found
-  }, [workflows, isWhole, manual, permissions, text])
-  return [results, isWhole && !!(manual || error)]
+    return search(entries, text)
+  }, [workflows, manual, permissions, text])
+  const [executions, hasExecutions] = useExecutionResults(text)
+  const fullText = useManualSearch(text)
+  const sections = fullText.matches
+    .filter(({ target }) => !named.some((page) => page.target === target.split("?")[0]))
+    .slice(0, FULL_TEXT_MATCHES_MAX)
+    .map(({ title, heading, target, excerpt }) => ({
+      title: heading ? `${title} › ${heading}` : title,
+      about: MANUAL,
+      target,
+      summary: excerpt.join(""),
+    }))
+  const results = [
+    ...named.filter(({ kind }) => kind !== "manual"),
+    ...executions,
+    ...named.filter(({ kind }) => kind === "manual"),
+    ...sections,
+  ]
+  return [results, isWhole && !!(manual || error) && hasExecutions && !fullText.isLoading]
 }
 
 export function Palette({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState("")
   const [chosen, setChosen] = useState(0)
-  const [isAwaited, setAwaited] = useState(false) // Enter was pressed before there was a result.
+  const [isAwaited, setAwaited] = useState(false) // Enter was pressed before the best result was known.
   const [results, isComplete] = useResults(text)
   const open = ({ target }: Result) => {
     location.hash = target
     onClose()
   }
+  // A workflow or an execution that is still loading would come before a manual page.
+  const isKnown = isComplete || chosen > 0 || (!!results.length && results[0].about !== MANUAL)
   useEffect(() => {
-    if (!isAwaited || !results[chosen]) return
+    if (!isAwaited || !isKnown) return
     setAwaited(false)
-    open(results[chosen])
-  }, [isAwaited, results])
+    if (results[chosen]) open(results[chosen])
+  }, [isAwaited, isKnown])
   const move = (step: number) => {
     const next = Math.max(0, Math.min(chosen + step, results.length - 1))
     setChosen(next)
@@ -94,7 +97,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
     <Dialog title="Go to" onClose={onClose}>
       <input
         className="big"
-        placeholder="Page, action, workflow, execution ID, WORKFLOW/KEY or help topic"
+        placeholder="Page, action, workflow, business key, execution ID or help topic"
         aria-label="Go to"
         role="combobox"
         aria-expanded="true"
@@ -109,7 +112,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
         onKeyDown={(event) => {
           if (event.key === "ArrowDown") move(1)
           else if (event.key === "ArrowUp") move(-1)
-          else if (event.key === "Enter") results[chosen] ? open(results[chosen]) : setAwaited(!isComplete)
+          else if (event.key === "Enter") setAwaited(true)
           else return
           event.preventDefault()
         }}

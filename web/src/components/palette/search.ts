@@ -3,6 +3,13 @@
 const KINDS = ["page", "action", "workflow", "manual"] as const
 const MATCHES_MAX = { page: Infinity, action: Infinity, workflow: 12, manual: 5 }
 
+export interface Result {
+  title: string
+  about: string
+  target: string
+  summary?: string
+}
+
 export interface Searchable {
   kind: (typeof KINDS)[number]
   title: string
