@@ -35,6 +35,15 @@ class SyncApprovals(BlockingCalls):
         """
         return self._wait(self._calls.list(all=all))
 
+    def history(
+        self, *, limit: int = 50, cursor: str | None = None
+    ) -> tuple[tuple[Approval, ...], str | None]:
+        """Return a page of the open and closed approvals that the caller has requested or is an approver of.
+
+        The second item is the cursor of the next page. Even an empty page can have one.
+        """
+        return self._wait(self._calls.history(limit=limit, cursor=cursor))
+
     def get(self, request: str) -> ChangeRequest:
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""
         return self._wait(self._calls.get(request))

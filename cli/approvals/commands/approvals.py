@@ -26,6 +26,7 @@ from cli.approvals.change_request_output import (
     required_approvers_text,
 )
 from cli.approvals.forms import ApprovalInput, find_approval, print_approval, submit_answer
+from cli.approvals.history import history_command
 from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.approval_options import change_request_options
@@ -102,6 +103,9 @@ def form_options[Command: Callable[..., Any]](command: Command) -> Command:
 
 
 command = CommandGroup()
+
+
+command.add_command(history_command)
 
 
 @command.command("list")

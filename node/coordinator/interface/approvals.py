@@ -5,10 +5,13 @@ from node.coordinator.run.approvals.approval_requests import approval_request_of
 from node.coordinator.run.approvals.decisions import (
     APPROVAL,
     LOGIN_KINDS,
+    SignalStep,
+    current_approvers,
     format_names,
     has_delegated,
     has_ended_round,
     login_of,
+    may_decide,
     may_still_wait,
     may_still_wait_in,
     names_of,

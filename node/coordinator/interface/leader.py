@@ -7,6 +7,7 @@ from node.coordinator.leader.leader import ROW_TIMERS_DELAY_S, Leader
 from node.coordinator.leader.operations.approval_bypass import check_edit
 from node.coordinator.leader.operations.approvals import (
     ApprovalRequestView,
+    is_initiator,
     may_eventually,
     may_reply,
     post_approval_message,

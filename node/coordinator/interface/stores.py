@@ -22,7 +22,7 @@ from node.coordinator.state.store.copies import (
     install_live,
     live_chunks,
 )
-from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryReader
 from node.coordinator.state.store.history_copy import chunks_of, decode_record
 from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage

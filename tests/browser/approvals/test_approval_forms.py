@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.browser.conftest import WAIT_MS, Scene
 from tests.browser.support.approval_scene import REFUND, photo, start_approval
-from tests.browser.support.login_link import log_in
-from thaiyyal.client import SyncClient
+from tests.browser.support.office import Office
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 axe = pytest.importorskip(
@@ -28,43 +25,6 @@ FORM = REFUND["form"] | {
     "kind": {"type": "string", "choices": ["late", "broken"]},
     "from": {"type": "string", "format": "datetime"},
 }
-
-
-class Office:
-    """A tenant for one test, in which `art` starts executions that `ann` and `bob` approve."""
-
-    def __init__(self, browser: Any, studio: Scene, tenant: str) -> None:
-        self._browser, self._address = browser, studio.address
-        self._contexts: list[Any] = []
-        with studio.cluster.client() as root:
-            self._tokens = {
-                name: str(root.access.create_token(name, role=role, tenant=tenant).text)  # type: ignore[arg-type]
-                for name, role in {"art": "author", "ann": "operator", "bob": "operator"}.items()
-            }
-        self.client = SyncClient(studio.address, token=self._tokens["art"])
-
-    def page(self, name: str | None, **options: Any) -> Any:
-        """Return the user's page, open at Approvals. If `name` is None, the page is not logged in."""
-        context = self._browser.new_context(base_url=self._address, reduced_motion="reduce", **options)
-        context.set_default_timeout(WAIT_MS)
-        self._contexts.append(context)
-        page = context.new_page()
-        if name is not None:
-            log_in(page, f"/#/login?token={self._tokens[name]}")
-            page.get_by_role("link", name="Approvals").click()
-        return page
-
-    def close(self) -> None:
-        for context in self._contexts:
-            context.close()
-        self.client.close()
-
-
-@pytest.fixture
-def office(browser: Any, studio: Scene) -> Iterator[Office]:
-    office = Office(browser, studio, f"office-{os.urandom(4).hex()}")
-    yield office
-    office.close()
 
 
 def violations(page: Any) -> list[Any]:
@@ -107,7 +67,7 @@ def test_on_a_phone_an_approval_is_read_validated_per_field_and_submitted(
     page.get_by_label("Kind").select_option("broken")
     page.get_by_role("button", name="Voucher").tap()
     worth = page.get_by_label("Worth of the voucher")
-    expect(worth).to_have_accessible_description("This is required for voucher.")
+    expect(worth).to_have_accessible_description('This is required to choose "voucher".')
     expect(worth).to_be_focused()
     assert violations(page) == []
     assert office.client.get(approval.id).status == "waiting"
@@ -170,7 +130,8 @@ def test_an_approval_is_queried_replied_to_delegated_and_submitted_by_keyboard(o
 
 
 def test_a_signed_link_works_once_without_a_login_or_javascript(office: Office, tmp_path: Path) -> None:
-    approval = start_approval(office.client, form=FORM, approvers=["ann"])
+    with office.client_of("root") as root:  # An author gets the link masked.
+        approval = start_approval(root, form=FORM, approvers=["ann"])
     page = office.page(None, viewport=PHONE, java_script_enabled=False)
     page.goto(approval.link)
     expect(page.get_by_role("heading")).to_have_text(TITLE)
@@ -195,7 +156,7 @@ def test_a_signed_link_works_once_without_a_login_or_javascript(office: Office, 
     other.goto(approval.link)
     expect(other.get_by_role("img", name="Photo")).to_have_js_property("naturalWidth", 240)
     other.get_by_role("button", name="Nothing").click()
-    expect(other.get_by_role("alert")).to_contain_text("Comment is required for nothing.")
+    expect(other.get_by_role("alert")).to_contain_text('Comment is required to choose "nothing".')
     assert violations(other) == []
 
     worth.fill("4.5")

@@ -251,6 +251,9 @@ def test_a_signed_link_decides_a_plain_approval(client):
     reason(client, id, "signal")
     assert post(links(client, id, 1)[0], {"approved": True}) == 200
     assert client.wait(id).final_output is True
+    [listed] = (each for each in client.approvals.history()[0] if each.execution_id == id)
+    assert (listed.status, listed.raw["is_call"]) == ("decided", True)
+    assert client.approvals.details(listed.details_id).raw["is_call"]
 
 
 def test_an_approval_reminds_and_waits_for_its_quorum(node, client):

@@ -118,7 +118,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
     """Return each `Query` field that has a route, with arguments that match existing data."""
     ids = story.ids
     plain = """analyticsLogs analyticsStatus analyticsTables analyticsWorkflows dashboards goals savedQueries
-        accessReview apiTokens auditStatus auditStreams blockers breakers ca calendars cluster clusterRules
+        accessReview apiTokens approvals auditStatus auditStreams blockers breakers ca calendars cluster clusterRules
         complianceStandards connectionTypes connections dataClasses deadLetterGroups deadLetters decisions documents
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys

@@ -119,7 +119,7 @@ class ChangeRequest:
 @with_old_names("Approval")
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """A waiting `approval` step that the caller may decide.
+    """An `approval` step in a list. With `may_answer`, it waits for the caller's decision.
 
     With `may_reply`, an approver has instead asked the caller for more information. If several approvals are required,
     `approved_by` lists the approvers so far, and `missing` is the number still needed.
@@ -137,6 +137,10 @@ class Approval:
     title: str | None = None
     path: tuple[int, ...] = ()
     may_reply: bool = False
+    may_answer: bool = True
+    status: str = "waiting"
+    requested_by: tuple[str, ...] = ()
+    trigger: str | None = None
 
     approved_by = RenamedField[tuple[str, ...]]()
 
@@ -182,6 +186,17 @@ class ApprovalCalls:
         # Earlier releases do not send the field.
         is_truncated = found[-1].get("truncated", 200 in (len(requests), len(approvals)))
         return Listing(requests, is_truncated), Listing(approvals, is_truncated)
+
+    async def history(
+        self, *, limit: int = 50, cursor: str | None = None
+    ) -> tuple[tuple[Approval, ...], str | None]:
+        """Return a page of the open and closed approvals that the caller has requested or is an approver of.
+
+        The second item is the cursor of the next page. Even an empty page can have one.
+        """
+        query = {"all": "1", "limit": str(limit)} | ({"cursor": cursor} if cursor else {})
+        page = await self._connection.call("GET", "/v1/approvals", query=query)
+        return tuple(decode(Approval, each) for each in page["approvals"]), page["cursor"]
 
     async def get(self, request: str) -> ChangeRequest:
         """Return a change request. Its `raw` has the proposed call (`request`) and the current state (`before`)."""

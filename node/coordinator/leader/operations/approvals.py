@@ -22,6 +22,7 @@ from node.coordinator.run.approvals.decisions import (
     APPROVAL,
     SignalStep,
     current_approvers,
+    has_delegated,
     may_decide,
     names_of,
     names_of_login,
@@ -88,6 +89,9 @@ class ApprovalRequestView(Struct, frozen=True, array_like=True, kw_only=True):
     may_reply: bool
     payloads: tuple[str, ...] = ()  # Payloads referenced by the displayed values and the decisions.
     is_marked: bool = False  # Whether the execution has classified data.
+    is_call: bool = False  # Whether `path` is the number of a code workflow's call, and not a loop item.
+    has_delegated: bool = False  # Whether the caller has delegated it. They can still decide it.
+    requested_by: tuple[str, ...] = ()  # The logins that started the execution.
 
 
 class _FoundApproval(NamedTuple):
@@ -122,7 +126,11 @@ async def read_approval_request(
     view = await _view(leader, found, caller)
     if not may_read and not (caller is not None and _is_participant(leader, caller, found, view)):
         raise unknown
-    return msgspec.structs.replace(view, approvers=approvers_for_callers(view.approvers))
+    return msgspec.structs.replace(
+        view,
+        approvers=approvers_for_callers(view.approvers),
+        is_call=found.each.step in program.call_segments,
+    )
 
 
 async def _find(
@@ -190,6 +198,8 @@ async def _view(leader: Coordinator, found: _FoundApproval, caller: Caller | Non
             for talk in request.talk
         ],
         why_not="it is no longer open",
+        has_delegated=caller is not None and has_delegated(request, caller.subject),
+        requested_by=x.started_by or (),
         may_reply=attempt is not None and caller is not None and may_reply(leader, caller, x, request),
     )
     why_not = view.why_not if attempt is None else await _why_cannot_decide(leader, caller, x, each, attempt)
@@ -222,12 +232,13 @@ def may_reply(leader: Coordinator, caller: Caller, x: Execution, request: Approv
     """Return whether the open approval request waits for a reply from this caller."""
     return (
         request.pending_clarification is not None
-        and _is_initiator(x, caller)
+        and is_initiator(x, caller)
         and may_eventually(leader, caller, Permission.START, x)
     )
 
 
-def _is_initiator(x: Execution, caller: Caller | None) -> bool:
+def is_initiator(x: Execution, caller: Caller | None) -> bool:
+    """Return whether the caller started the execution."""
     return any(not names_of(caller).isdisjoint(names_of_login(login)) for login in x.started_by or ())
 
 
@@ -240,7 +251,7 @@ def _is_participant(
     has_clarification_request = any(talk.kind == CLARIFICATION_REQUESTED for talk in found.request.talk)
     return (
         has_clarification_request
-        and _is_initiator(found.x, caller)
+        and is_initiator(found.x, caller)
         and may_eventually(leader, caller, Permission.START, found.x)
     )
 
@@ -264,7 +275,7 @@ async def post_approval_message(
     waits, by = waiting_attempt_key(*place), resolve_actor()[0]
     if kind != REPLIED:
         await leader.approvers.check_approver(x, each, place[1], is_placed=False)
-    elif not _is_initiator(x, current_caller()):
+    elif not is_initiator(x, current_caller()):
         message = f"{by} did not start execution {id}, and only the user who started it can reply"
         raise RequestInvalid(message, code="not_an_approver", status=403)
     if kind == DELEGATED:

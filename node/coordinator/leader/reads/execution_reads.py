@@ -290,6 +290,17 @@ class ExecutionReader:
             self._authorizer.visibility_filter(),
             business_keys,
         )
+        items, next_below = await self.search(criteria, below=below, limit=limit)
+        return Page(items=items, cursor=self._cursor(next_below, items[-1].id if items else last_id))
+
+    async def search(
+        self, criteria: HistoryFilter, *, below: int, limit: int
+    ) -> tuple[list[ExecutionSummary], int]:
+        """Return the newest matches below a number, and the number below which to continue, or 0 at the end.
+
+        Only the criteria restrict access.
+        """
+        status = criteria.status
         found: dict[int, ExecutionSummary] = {}
         scanned_down_to = 0
         if status not in TERMINAL:
@@ -314,8 +325,7 @@ class ExecutionReader:
         more = len(numbers) > limit or full
         numbers = numbers[:limit]
         next_below = numbers[-1] if more and numbers else scanned_down_to
-        items = [found[number] for number in numbers]
-        return Page(items=items, cursor=self._cursor(next_below, items[-1].id if items else last_id))
+        return [found[number] for number in numbers], next_below
 
     def _stay(self) -> int | None:
         """Return the epoch in which the caller's tenant arrived, or None in a cluster without partitions."""
@@ -355,7 +365,11 @@ class ExecutionReader:
         state, tenant = self._replica.state, criteria.tenant
 
         def may_match(group: SleepGroup) -> bool:
-            return _has_workflow(group, criteria) and criteria.status in (None, group.status)
+            has_step = criteria.step_type is None or (
+                group.plan in state.definitions
+                and criteria.step_type in state.definitions[group.plan].plan.step_types
+            )
+            return has_step and _has_workflow(group, criteria) and criteria.status in (None, group.status)
 
         tags = [(BUSINESS_KEY_TAG, key) for key in criteria.business_keys] or filter(None, [criteria.tag])
         hashes = [
@@ -365,8 +379,8 @@ class ExecutionReader:
         found: dict[int, ExecutionSummary] = {}
         rows_read = 0
         async for x in scan_lazily(executions):
-            if self._matches(x, criteria):
-                found[x.number] = summary_of(x, state.definitions[x.plan].plan, self.is_running)
+            if self._matches(x, plan := state.definitions[x.plan].plan, criteria):
+                found[x.number] = summary_of(x, plan, self.is_running)
             if len(found) > limit:
                 break
             rows_read += x.id not in state.executions.awake
@@ -382,14 +396,16 @@ class ExecutionReader:
         found: dict[int, ExecutionSummary] = {}
         in_order = sorted(self._stores.all_ended_in_memory(), key=lambda ended: -ended.execution.number)
         async for ended in scan_in_chunks(in_order):
-            if (x := ended.execution).number < below and self._matches(x, criteria):
+            if (x := ended.execution).number < below and self._matches(x, ended.definition.plan, criteria):
                 found[x.number] = summary_of(x, ended.definition.plan, nobody_runs)
             if len(found) > limit:
                 break
         return found
 
-    def _matches(self, x: Execution, criteria: HistoryFilter) -> bool:
+    def _matches(self, x: Execution, plan: ControlPlan, criteria: HistoryFilter) -> bool:
         if not _has_workflow(x, criteria):
+            return False
+        if criteria.step_type is not None and criteria.step_type not in plan.step_types:
             return False
         if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
             return False

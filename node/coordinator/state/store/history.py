@@ -99,6 +99,7 @@ class HistoryFilter(NamedTuple):
     tenant: str | None = None
     is_visible: Callable[[str], bool] | None = None  # whether the caller may see a workflow
     business_keys: Sequence[str] = ()  # the stored forms of one business key
+    step_type: str | None = None  # a type of step that the plan has; history.db may return others too
 
 
 class HistoryGap(Struct, frozen=True):
@@ -699,6 +700,9 @@ class HistoryReader:
             conditions.append(f"({' OR '.join(f'{column} LIKE ? ESCAPE char(92)' for column in columns)})")
             escaped = re.sub(r"([%_\\])", r"\\\1", filters.text)
             values += [f"%{escaped}%"] * len(columns)
+        if filters.step_type is not None:
+            conditions.append("plan IN (SELECT hash FROM plans WHERE instr(control, ?))")
+            values.append(filters.step_type.encode())
         if filters.is_visible is not None:
             is_visible = filters.is_visible
             self._connection.create_function("is_seen", 1, lambda key: is_visible(name_of(key)[1]))
@@ -714,7 +718,8 @@ class HistoryReader:
         """Return the number at which an unindexed search stops (0 for none), and whether nothing below it
         can match.
         """
-        if (filters.text, filters.since, filters.until, filters.is_visible) == (None, None, None, None):
+        unindexed = (filters.text, filters.since, filters.until, filters.is_visible, filters.step_type)
+        if all(each is None for each in unindexed):
             return 0, True
         keys = [tag_text(BUSINESS_KEY_TAG, key) for key in filters.business_keys]
         source, number, condition = "executions", "number", "TRUE"

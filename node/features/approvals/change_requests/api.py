@@ -1,4 +1,4 @@
-"""Routes under /v1/decisions: change requests, which are API calls that wait for four-eyes approval."""
+"""Routes that list and read approvals, and the routes of change requests, which wait for four-eyes approval."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.coordinator.interface.access import AGREED, WAITING
 from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.approvals.change_requests.background import ChangeRequestService
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
-from node.features.approvals.change_requests.inbox import read_inbox
+from node.features.approvals.change_requests.inbox import read_inbox, read_involved_approvals
 from node.features.approvals.change_requests.label_moves import parse_label_move
 from node.features.approvals.change_requests.legacy_approvals import approval_from_list
 from node.features.approvals.change_requests.queries import (
@@ -34,11 +34,13 @@ from node.features.approvals.change_requests.render import (
     ApprovalInbox,
     ChangeRequestResponse,
     RequestedLabelMove,
+    WaitingApproval,
     decode_stored_call,
 )
 from node.features.approvals.change_requests.views import ChangeRequestView
 from node.features.approvals.conversations.responses import ApprovalResponse
-from node.json_fields import Doc
+from node.json_fields import Doc, Envelope
+from node.pages import Page
 
 TAG: Final = "decisions"
 TAG_ABOUT: Final = "Change requests: API calls that need a second person's approval"
@@ -71,6 +73,25 @@ async def list_change_requests(
     and `cursor` continues both.
     """
     return await read_inbox(call, all=all, limit=limit, cursor=cursor)
+
+
+ApprovalPage = Annotated[Page[WaitingApproval], Envelope("ApprovalPage", "approvals")]
+
+
+@Route("GET /v1/approvals", "listApprovals", Permission.LOOK, problems=(400, 409, 503), resource="Tenant")
+async def list_approvals(
+    call: Call,
+    *,
+    all: Annotated[bool, Doc("1 also returns closed approvals.")] = False,
+    limit: Limit = PAGE_SIZE,
+    cursor: Cursor = None,
+) -> ApprovalPage:
+    """List the approval steps that the caller has requested or is an approver of, newest execution first.
+
+    The list includes those that do not wait for the caller, such as delegated ones. A page can be empty and still have
+    a cursor.
+    """
+    return await read_involved_approvals(call, all=all, limit=limit, cursor=cursor)
 
 
 @Route(

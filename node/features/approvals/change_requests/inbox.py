@@ -1,4 +1,4 @@
-"""Reads one page of a caller's change requests and approvals. A single cursor continues both lists."""
+"""Reads pages of a caller's change requests and approvals."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from node.feature_levels import LEVEL_0_24
 from node.features.approvals.change_requests.queries import (
     PAGE_SIZE,
     ListChangeRequests,
+    ListInvolvedApprovals,
     ListPendingApprovals,
 )
 from node.features.approvals.change_requests.render import (
@@ -21,6 +22,7 @@ from node.features.approvals.change_requests.render import (
     ChangeRequestResponse,
     WaitingApproval,
 )
+from node.pages import Page
 
 _Number = Annotated[int, Meta(ge=0, le=1 << 53)]
 
@@ -45,7 +47,7 @@ async def read_inbox(call: Call, *, all: bool, limit: int, cursor: str | None) -
         approvals[limit - 1].position if len(approvals) > limit else None,
     )
     is_truncated = last != _Cursor()
-    next_cursor = urlsafe_b64encode(msgspec.json.encode(last)).decode().rstrip("=") if is_truncated else None
+    next_cursor = _cursor_text(last) if is_truncated else None
     if call.node.level() < LEVEL_0_24:  # An older leader ignores the limit and the position.
         is_truncated, next_cursor = is_truncated or PAGE_SIZE in (len(requests), len(approvals)), None
     return ApprovalInbox(
@@ -54,6 +56,21 @@ async def read_inbox(call: Call, *, all: bool, limit: int, cursor: str | None) -
         is_truncated,
         next_cursor,
     )
+
+
+async def read_involved_approvals(
+    call: Call, *, all: bool, limit: int, cursor: str | None
+) -> Page[WaitingApproval]:
+    """Return up to `limit` approvals that the caller has requested or is an approver of."""
+    call.check_level(LEVEL_0_24, "lists of requested and closed approvals")
+    after = _parse_cursor(cursor).approval if cursor else None
+    found = await call.call_leader(ListInvolvedApprovals(all, limit, after))
+    next_cursor = _cursor_text(_Cursor(approval=found.after)) if found.after else None
+    return Page(list(map(WaitingApproval.of, found.approvals)), next_cursor)
+
+
+def _cursor_text(cursor: _Cursor) -> str:
+    return urlsafe_b64encode(msgspec.json.encode(cursor)).decode().rstrip("=")
 
 
 def _parse_cursor(text: str) -> _Cursor:

@@ -8,11 +8,19 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
 from node.caller import Caller
-from node.coordinator.interface.approvals import APPROVAL, approval_request_of, has_delegated, votes_missing
-from node.coordinator.interface.executions import NIL
+from node.coordinator.interface.approvals import (
+    APPROVAL,
+    WAITING,
+    ApprovalRequest,
+    approval_request_of,
+    has_delegated,
+    votes_missing,
+)
+from node.coordinator.interface.executions import NIL, Program
 from node.coordinator.interface.leader import may_eventually, may_reply
 from node.coordinator.interface.runtime import scan_lazily
 from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, scopes_of
@@ -30,7 +38,7 @@ ApprovalPosition = tuple[int, tuple[int, ...], str]
 
 
 class PendingApprovalView(Struct, frozen=True, array_like=True):
-    """An open approval request. In a loop, there is one for each `path`.
+    """An approval request in a list. In a loop, there is one for each `path`.
 
     `until` is 0 if there is no deadline. With several approvers, `agreed` lists those who have approved, and `missing`
     is how many more are needed. `may_reply` means that an approver asked the caller for information.
@@ -49,6 +57,10 @@ class PendingApprovalView(Struct, frozen=True, array_like=True):
     may_answer: bool = True
     may_reply: bool = False
     execution_number: int = 0
+    is_call: bool = False
+    requested_by: tuple[str, ...] = ()
+    trigger: str = ""
+    status: str = WAITING
 
     @property
     def position(self) -> ApprovalPosition:
@@ -72,12 +84,12 @@ async def pending_approvals_for(
     async for x in scan_lazily(executions):
         if x.tenant != caller.tenant or not x.parked:
             continue
-        waiting = sorted(_waiting_approvals(leader, x), key=itemgetter(0))
+        waiting = sorted(waiting_approvals(leader, x), key=itemgetter(0))
         if after and x.number == after[0]:
             waiting = [each for each in waiting if each[0] > after]
         for count, (_, scope, attempt) in enumerate(waiting, 1):
-            view = await _view_if_pending_for(leader, caller, x, scope, attempt)
-            found += [view] if view is not None else []
+            view = await open_approval_view(leader, caller, x, scope, attempt)
+            found += [view] if view is not None and (view.may_answer or view.may_reply) else []
             if len(found) >= limit:
                 return found
             if count % _SCAN_SLICE == 0:
@@ -85,14 +97,14 @@ async def pending_approvals_for(
     return found
 
 
-async def _view_if_pending_for(
+async def open_approval_view(
     leader: Coordinator, caller: Caller, x: Execution, scope: Scope, attempt: Attempt
 ) -> PendingApprovalView | None:
-    """Return the view of an approval if it needs the caller's decision or reply. A delegated one needs no decision."""
+    """Return the view of an approval, or None if it has closed. A caller who has delegated it need not decide it."""
     each = leader.signal_steps.awaited_by(x, attempt)
     if each is None or x.status or attempt.stage != Stage.SIGNAL:
         return None
-    approval = approval_request_of(scope, attempt)
+    approval, program = approval_request_of(scope, attempt), leader.state.definitions[x.plan].program
     can_decide = may_eventually(leader, caller, Permission.OPERATE, x) and not has_delegated(
         approval, caller.subject
     )
@@ -101,29 +113,38 @@ async def _view_if_pending_for(
             await leader.approvers.check_approver(x, each, attempt, is_placed=False)
     except Conflict, RequestInvalid:
         can_decide = False
-    can_reply = may_reply(leader, caller, x, approval)
-    if not can_decide and not can_reply:
-        return None
-    return PendingApprovalView(
-        x.id,
-        x.workflow_id,
-        each.step,
-        approval.signal,
-        approval.since,
-        approval.until,
-        tuple(one.by for one in attempt.decided or ()),
-        votes_missing(each.deciders, attempt) if each.deciders is not None else 1,
-        scope.path,
-        (approval.ask.title if approval.ask is not None else None) or NIL,
-        can_decide,
-        can_reply,
-        x.number,
+    return replace(
+        approval_view(x, program, approval),
+        agreed=tuple(one.by for one in attempt.decided or ()),
+        missing=votes_missing(each.deciders, attempt) if each.deciders is not None else 1,
+        may_answer=can_decide,
+        may_reply=may_reply(leader, caller, x, approval),
     )
 
 
-def _waiting_approvals(
-    leader: Coordinator, x: Execution
-) -> Iterator[tuple[ApprovalPosition, Scope, Attempt]]:
+def approval_view(x: Execution, program: Program, approval: ApprovalRequest) -> PendingApprovalView:
+    """Return the view of an approval that needs nothing from the caller."""
+    step = program.first_steps[approval.segment]
+    return PendingApprovalView(
+        x.id,
+        x.workflow_id,
+        step,
+        approval.signal,
+        approval.since,
+        approval.until,
+        missing=0,
+        path=approval.path,
+        title=(approval.ask.title if approval.ask is not None else None) or NIL,
+        may_answer=False,
+        execution_number=x.number,
+        is_call=step in program.call_segments,
+        requested_by=x.started_by or (),
+        trigger=x.starter.name if x.starter is not None else "",
+        status=approval.status,
+    )
+
+
+def waiting_approvals(leader: Coordinator, x: Execution) -> Iterator[tuple[ApprovalPosition, Scope, Attempt]]:
     """Yield the approval attempts of an execution that are currently waiting."""
     if x.status or x.ending:
         return

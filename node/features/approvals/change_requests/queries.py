@@ -29,6 +29,10 @@ from node.coordinator.interface.authorization import LoginClaims, may_create_tok
 from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.extensions import ValueProtection
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge, WrongPartition
+from node.features.approvals.change_requests.involved_approvals import (
+    InvolvedApprovals,
+    InvolvedApprovalSearch,
+)
 from node.features.approvals.change_requests.label_moves import (
     LabelMovePreview,
     preview_label_move,
@@ -190,6 +194,20 @@ class ListPendingApprovals(Query[list[PendingApprovalView]], frozen=True, tag=5)
 
     async def execute(self, leader: Coordinator) -> list[PendingApprovalView]:
         return await pending_approvals_for(leader, require_caller(), self.limit, self.after)
+
+
+class ListInvolvedApprovals(Query[InvolvedApprovals], frozen=True, tag=9):
+    """Lists the approval steps that the caller has requested or is an approver of. From feature level 21 on."""
+
+    method = "engine.decisions"
+    allowed_callers = "any node"
+    include_closed: bool
+    limit: int
+    after: ApprovalPosition | None
+
+    async def execute(self, leader: Coordinator) -> InvolvedApprovals:
+        search = InvolvedApprovalSearch(leader, require_caller(), include_closed=self.include_closed)
+        return await search.page(self.limit, self.after)
 
 
 class GetChangeRequest(Query[ChangeRequestView], frozen=True, tag=2):

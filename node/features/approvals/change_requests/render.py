@@ -16,6 +16,7 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.approvals.change_requests.pending_approvals import PendingApprovalView
 from node.features.approvals.change_requests.views import ChangeRequestView
+from node.features.approvals.conversations.responses import ApprovalStatus, IsCall, RequestedBy
 from node.json_fields import (
     Count,
     Doc,
@@ -147,7 +148,7 @@ class ChangeRequestResponse(Struct, frozen=True):
 
 @schema_name("WaitingApproval")
 class WaitingApproval(Struct, frozen=True):
-    """An approval step that waits for the caller."""
+    """An approval step in a list."""
 
     execution_id: str
     workflow_id: str
@@ -166,6 +167,10 @@ class WaitingApproval(Struct, frozen=True):
     may_reply: Annotated[
         bool, Doc("Whether the caller started the execution and can reply to a question from an approver.")
     ]
+    is_call: IsCall
+    requested_by: RequestedBy
+    trigger: Annotated[NullIfEmpty[str], Doc("The name of the trigger that started the execution.")]
+    status: ApprovalStatus
 
     @classmethod
     def of(cls, view: PendingApprovalView) -> WaitingApproval:

@@ -43,6 +43,12 @@ _STATUSES: Final = [
     approval_request.ENDED,
 ]
 
+IsCall = Annotated[bool, Doc("Whether `path` is the number of a code workflow's call, and not a loop item.")]
+RequestedBy = Annotated[
+    Sequence[str], Doc("The logins that started the execution. Empty if a trigger started it.")
+]
+ApprovalStatus = Annotated[str, Schema(enum=_STATUSES)]
+
 
 class ShownValue(Struct, frozen=True):
     """A value that an approval shows to its approvers."""
@@ -89,7 +95,7 @@ class ApprovalResponse(Struct, frozen=True):
             "The signal that responds to the approval. Send it with `signalExecution`, along with `step` and `path`."
         ),
     ]
-    status: Annotated[str, Schema(enum=_STATUSES)]
+    status: ApprovalStatus
     title: str | None
     text: Annotated[
         Any, Doc("The approval's text, or null. A text of many megabytes is replaced by a payload reference.")
@@ -121,6 +127,9 @@ class ApprovalResponse(Struct, frozen=True):
         bool, Doc("Whether the caller started the execution and can reply to a question from an approver.")
     ]
     talk: Annotated[list[MessageResponse], Doc("The messages, oldest first.")]
+    is_call: IsCall
+    has_delegated: Annotated[bool, Doc("Whether the caller has delegated the approval.")]
+    requested_by: RequestedBy
 
     @classmethod
     def of(cls, view: ApprovalRequestView) -> ApprovalResponse:

@@ -80,6 +80,7 @@ PAGED: Final = {
     "getScheduleLog": PaginationSpec("items"),
     "listConnections": PaginationSpec("items", lambda item: item["name"] + " "),  # this cursor is inclusive
     "listPackages": PaginationSpec("packages", next="next_cursor"),
+    "listApprovals": PaginationSpec("approvals"),
     "listAudit": PaginationSpec("records", _by("number")),
     "listReview": PaginationSpec("entries", _by("id")),
     "listHolds": PaginationSpec("items", _by("name")),

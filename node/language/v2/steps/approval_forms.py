@@ -259,7 +259,8 @@ def _check_field(field: FormField, value: Value, port: Value, *, is_unread: bool
         value = field.spec.default
     is_blank = value is None or (type(value) is str and not value.strip() and not is_unread)
     if is_blank and _is_required(field, port):
-        return "is required" if field.spec.required else f"is required for {port}"
+        verb = {"approved": "approve", "rejected": "reject"}.get(str(port), f'choose "{port}"')
+        return "is required" if field.spec.required else f"is required to {verb}"
     return "" if value is None else describe_mismatch(field.spec, value)
 
 

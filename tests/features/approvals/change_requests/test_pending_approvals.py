@@ -11,6 +11,7 @@ import pytest
 
 from node.coordinator.interface.state import Stage, scopes_of
 from node.feature_levels import LEVEL_0_23
+from node.features.approvals.change_requests import involved_approvals
 from tests.scenario.language_v2.test_decisions import waits
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
@@ -167,3 +168,38 @@ async def test_a_list_that_an_older_leader_could_not_continue_is_marked_as_trunc
         async with it.client("ann", "operators") as ann:
             _, approvals = await ann.approvals.list()
     assert (len(approvals), approvals.truncated) == (200, True)
+
+
+async def history_of(client: Client, limit: int) -> list[Approval]:
+    found, cursor = await client.approvals.history(limit=limit)
+    while cursor is not None:
+        page, cursor = await client.approvals.history(limit=limit, cursor=cursor)
+        found += page
+    return list(found)
+
+
+@pytest.mark.parametrize("limit", [1, 50])
+async def test_the_history_has_the_approvals_that_a_caller_requested_decided_or_delegated(
+    it: ApprovalsNode, limit: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(involved_approvals, "executions_max", 2)
+    decided, delegated, other = [
+        await waiting(it, workflow, approvers=[approver])
+        for workflow, approver in (("a", "ann"), ("b", "ann"), ("c", "bob"))
+    ]
+    loop = await waiting_loop(it, 3)
+    async with it.client("ann", "operators") as ann, it.client("art", "authors") as art:
+        await ann.signal(decided, "approval:boss", {"approved": True})
+        await ann.wait(decided)
+        await ann.approvals.delegate(f"{delegated}/boss", "bob")
+        assert [
+            (each.execution_id, each.status, each.may_answer) for each in await history_of(ann, limit)
+        ] == [
+            *[(loop, "waiting", True)] * 3,
+            (delegated, "waiting", False),
+            (decided, "decided", False),
+        ]
+        assert (await ann.approvals.details(f"{delegated}/boss")).raw["has_delegated"]
+        requested = await history_of(art, limit)
+        assert [each.execution_id for each in requested] == [loop, loop, loop, other, delegated, decided]
+        assert {each.requested_by for each in requested} == {("jwt:art",)}

@@ -4,7 +4,9 @@ import { useRef, useState } from "react"
 import { flushSync } from "react-dom"
 import { apiPath, type Json, post, type Problem } from "../../api"
 import { uploadFilesIfLarge } from "../../files"
+import { refetchAfterAction } from "../../live"
 import { ProblemNote, showToast } from "../../components/basics"
+import { DecisionButton } from "../../components/Confirmation"
 import { InputField } from "../../components/fields/Fields"
 import { useIdempotencyKey } from "../../components/Form"
 import {
@@ -62,6 +64,8 @@ export function ApprovalForm({ approval, onDone }: { approval: ApprovalDetails; 
       await send(choice)
     } catch (error) {
       return showError(error as Problem)
+    } finally {
+      refetchAfterAction()
     }
     showToast(confirmationMessage(approval, choice))
     onDone()
@@ -93,15 +97,15 @@ export function ApprovalForm({ approval, onDone }: { approval: ApprovalDetails; 
       <ProblemNote problem={problem} />
       <footer className="choices">
         {choices.map((choice) => (
-          <button
+          <DecisionButton
             key={choice.port}
             type="button"
             className={choice.look}
-            aria-disabled={isBusy}
+            isBusy={isBusy}
             onClick={() => void choose(choice)}
           >
             {choice.label}
-          </button>
+          </DecisionButton>
         ))}
       </footer>
     </form>

@@ -12,9 +12,10 @@ import { PayloadUrlContext } from "../../components/JsonView"
 import { go, href, useRoute } from "../../route"
 import { nameOf } from "../../session"
 import { ApprovalForm } from "./ApprovalForm"
-import { refreshApprovals, usePendingApprovals } from "./pendingApprovals"
-import { RequestStatusBadge } from "./indicators"
+import { usePendingApprovals } from "./pendingApprovals"
+import { ApprovalStatusBadge } from "./indicators"
 import {
+  describeWait,
   fieldsOf,
   headingOf,
   formatLoopItem,
@@ -44,10 +45,10 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   const { query } = useRoute()
   const path = query.get("path")
   const url = apiPath("executions", execution, "questions", step)
-  const { data, error, reload } = useQuery<ApprovalDetails>(
-    path ? `${url}?${new URLSearchParams({ path })}` : url,
-    { gap_ms: 1000, by: useReader().get },
-  )
+  const { data, error } = useQuery<ApprovalDetails>(path ? `${url}?${new URLSearchParams({ path })}` : url, {
+    gap_ms: 1000,
+    by: useReader().get,
+  })
   if (!data || error?.status === 404)
     return error?.status === 404 ? (
       <Empty title={data ? "This approval is no longer assigned to you" : "Approval not found"}>
@@ -64,12 +65,7 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
   const isOpen = data.status === "waiting"
   const storedAt = (name: string) =>
     `${url}/payloads/${encodeURIComponent(name)}?${new URLSearchParams({ format: "plain", ...(path && { path }) })}`
-  const changed = () => {
-    reload()
-    void refreshApprovals()
-  }
   const handleSubmitted = () => {
-    changed()
     const from = query.get("from")
     if (from === "execution") go(["executions", data.execution])
     else if (from?.startsWith("#/editor")) location.hash = from
@@ -88,12 +84,17 @@ function ApprovalContent({ execution, step }: ApprovalPageProps) {
         )}
         {isStored(data.text) && <ReviewValues values={[{ name: "Text", value: data.text }]} />}
         <ReviewValues values={data.show} label="Details" />
-        <Discussion approval={data} onChange={changed} />
+        <Discussion approval={data} />
         {isOpen && <ApproverResponses approval={data} />}
+        {data.may_answer && data.has_delegated && (
+          <p className="note">
+            You have delegated this approval. You can still respond until your delegate does.
+          </p>
+        )}
         {!isOpen ? (
           <NextApprovalLinks approval={data} />
         ) : data.may_answer ? (
-          <ApprovalForm approval={data} onDone={handleSubmitted} />
+          <ApprovalForm key={data.since} approval={data} onDone={handleSubmitted} />
         ) : (
           <p className="note">
             You cannot respond: {renderInlineCode(data.why_not ?? "you are not an approver")}.
@@ -115,12 +116,7 @@ function Heading({ approval }: { approval: ApprovalDetails }) {
         <a className="crumb" href={href(["approvals"])}>
           Approvals
         </a>
-        {status === "waiting" && (
-          <RequestStatusBadge status="waiting" text={mayAnswer ? "waiting for you" : "waiting"} />
-        )}
-        {status === "decided" && <RequestStatusBadge status="done" text="decided" />}
-        {status === "timed_out" && <RequestStatusBadge status="expired" text="timed out" />}
-        {status === "ended" && <RequestStatusBadge status="withdrawn" text="closed" />}
+        <ApprovalStatusBadge status={status} waiting={describeWait(approval)} />
         <ShowButton />
       </div>
       <h1 ref={heading} tabIndex={-1}>
@@ -131,7 +127,7 @@ function Heading({ approval }: { approval: ApprovalDetails }) {
 }
 
 function Facts({ approval }: { approval: ApprovalDetails }) {
-  const { execution, workflow_id: workflow, step, path, since, until, approvers, needed, status } = approval
+  const { execution, workflow_id: workflow, step, since, until, approvers, needed, status } = approval
   const now = useNow(5000)
   const who = needed > 1 ? `${needed} ${approvers.length ? `of ${approvers.join(", ")}` : "people"}` : ""
   return (
@@ -148,10 +144,13 @@ function Facts({ approval }: { approval: ApprovalDetails }) {
           </span>
         </Fact>
       )}
+      {approval.requested_by.length > 0 && (
+        <Fact name="Requested by">{approval.requested_by.map(nameOf).join(", ")}</Fact>
+      )}
       {(who || !!approvers.length) && <Fact name="Approvers">{who || approvers.join(" or ")}</Fact>}
       <Fact name="Execution">
         {workflow} <ExecutionId id={execution} href={href(["executions", execution], { step })} />
-        <em>{formatLoopItem(path)}</em>
+        <em>{formatLoopItem(approval)}</em>
       </Fact>
     </dl>
   )

@@ -9,7 +9,8 @@ import { useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, useReader } from "../../masks/RevealScope"
 import { savedRequestBody } from "../../components/tokenRequests"
-import { Dialog, Empty, ExecutionId, Fact, Collapsible, ProblemNote } from "../../components/basics"
+import { Empty, ExecutionId, Fact, Collapsible, ProblemNote, renderInlineCode } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { Changes, TextChanges } from "../../components/diff/Changes"
 import {
   diffDefinitions,
@@ -18,12 +19,10 @@ import {
   diffStepStyle,
   summarizeDiff,
 } from "../../components/diff/definitionDiff"
-import { Form } from "../../components/Form"
 import { JsonView } from "../../components/JsonView"
 import { TextArea } from "../../components/fields/TextArea"
 import { href } from "../../route"
 import { nameOf, useSession } from "../../session"
-import { refreshApprovals } from "./pendingApprovals"
 import { RequestStatusBadge } from "./indicators"
 import {
   previewChange,
@@ -37,11 +36,7 @@ import {
 } from "./changeRequests"
 
 export function ChangeRequestPage({ id }: { id: string }) {
-  const {
-    data: request,
-    error,
-    reload,
-  } = useQuery<ChangeRequest>(apiPath("decisions", id), { by: useReader().get })
+  const { data: request, error } = useQuery<ChangeRequest>(apiPath("decisions", id), { by: useReader().get })
   const { who } = useSession()
   const [verb, setVerb] = useState<RequestAction>()
   if (!request)
@@ -95,7 +90,7 @@ export function ChangeRequestPage({ id }: { id: string }) {
         </p>
       )}
       {isWaiting && !request.may_agree && !isOwn && request.why_not && (
-        <p className="note">You cannot approve this request: {request.why_not}.</p>
+        <p className="note">You cannot approve this request: {renderInlineCode(request.why_not)}.</p>
       )}
       <dl className="facts">
         <Fact name="Change request">{request.id}</Fact>
@@ -117,21 +112,11 @@ export function ChangeRequestPage({ id }: { id: string }) {
           <Fact name={request.urgent ? "Approval due" : "Expires"}>{formatTime(request.until)}</Fact>
         )}
         {request.ended_at && <Fact name="Closed">{formatTime(request.ended_at)}</Fact>}
-        {request.outcome && <Fact name="Outcome">{request.outcome}</Fact>}
+        {request.outcome && <Fact name="Outcome">{renderInlineCode(request.outcome)}</Fact>}
       </dl>
       <ApproverTable request={request} />
       <ProposedChanges request={request} />
-      {verb && (
-        <DecideDialog
-          request={request}
-          verb={verb}
-          onDone={() => {
-            reload()
-            void refreshApprovals()
-          }}
-          onClose={() => setVerb(undefined)}
-        />
-      )}
+      {verb && <DecideDialog request={request} verb={verb} onClose={() => setVerb(undefined)} />}
     </div>
   )
 }
@@ -356,34 +341,33 @@ const RESUBMIT_HINT = "After the last required approval, the requester can resub
 interface DecideProps {
   request: ChangeRequest
   verb: RequestAction
-  onDone: () => void
   onClose: () => void
 }
 
-function DecideDialog({ request, verb, onDone, onClose }: DecideProps) {
+function DecideDialog({ request, verb, onClose }: DecideProps) {
   const { title, about, button } = ACTION_TEXTS[verb]
   const [comment, setComment] = useState("")
   const decide = async () => {
     const body = verb === "urgent" ? { reason: comment } : { comment }
     const next = await post<ChangeRequest>(apiPath("decisions", request.id, verb), body)
-    onDone()
     return describeActionResult(verb, request, next)
   }
   return (
-    <Dialog title={`${title}: ${titleOf(request)}`} onClose={onClose}>
-      <Form work={decide} onDone={onClose}>
-        <p>{verb === "agree" && request.send_again ? RESUBMIT_HINT : about}</p>
-        <TextArea
-          label={verb === "urgent" ? "Reason" : "Comment"}
-          text={comment}
-          onText={setComment}
-          rows={2}
-          required={verb === "urgent"}
-        />
-        <footer>
-          <button className={verb === "agree" ? "primary" : "danger"}>{button}</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title={`${title}: ${titleOf(request)}`}
+      button={button}
+      isSafe={verb === "agree"}
+      work={decide}
+      onClose={onClose}
+    >
+      <p>{verb === "agree" && request.send_again ? RESUBMIT_HINT : about}</p>
+      <TextArea
+        label={verb === "urgent" ? "Reason" : "Comment"}
+        text={comment}
+        onText={setComment}
+        rows={2}
+        required={verb === "urgent"}
+      />
+    </ConfirmDialog>
   )
 }

@@ -4,8 +4,7 @@ import { useState } from "react"
 import { apiPath, post } from "../../api"
 import { count, formatUtcTime, formatTime } from "../../format"
 import { Masked } from "../../masks/Masked"
-import { Dialog } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { TextArea } from "../../components/fields/TextArea"
 import { nameOf } from "../../session"
 import type { ApprovalDetails, DiscussionEntry } from "./approvals"
@@ -45,7 +44,7 @@ function describeEntry({ kind, by, to }: DiscussionEntry): string {
   return kind === "escalated" ? `Escalated to ${to}` : "Reminder sent"
 }
 
-export function Discussion({ approval, onChange }: { approval: ApprovalDetails; onChange: () => void }) {
+export function Discussion({ approval }: { approval: ApprovalDetails }) {
   const { talk, status, may_answer: mayAnswer, may_reply: mayReply } = approval
   const [way, setWay] = useState<DiscussionAction>()
   const actions: DiscussionAction[] = [
@@ -78,9 +77,7 @@ export function Discussion({ approval, onChange }: { approval: ApprovalDetails; 
           ))}
         </div>
       )}
-      {way && (
-        <DiscussionDialog approval={approval} way={way} onDone={onChange} onClose={() => setWay(undefined)} />
-      )}
+      {way && <DiscussionDialog approval={approval} way={way} onClose={() => setWay(undefined)} />}
     </>
   )
 }
@@ -88,11 +85,10 @@ export function Discussion({ approval, onChange }: { approval: ApprovalDetails; 
 interface DiscussionDialogProps {
   approval: ApprovalDetails
   way: DiscussionAction
-  onDone: () => void
   onClose: () => void
 }
 
-function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogProps) {
+function DiscussionDialog({ approval, way, onClose }: DiscussionDialogProps) {
   const { title, about, label, done } = ACTIONS[way]
   const [text, setText] = useState("")
   const [to, setTo] = useState("")
@@ -105,50 +101,42 @@ function DiscussionDialog({ approval, way, onDone, onClose }: DiscussionDialogPr
       path,
       ...(isDelegation && { to: to.trim() }),
     })
-    onDone()
     return done
   }
   return (
-    <Dialog title={title} onClose={onClose}>
-      <div className="talking">
-        <Form work={send} onDone={onClose}>
-          <p>
-            {way === "reply"
-              ? (approval.talk.findLast(({ kind }) => kind === "asked_back")?.text ?? about)
-              : about}
-          </p>
-          {isDelegation && (
-            <div className="field">
-              <label htmlFor="to">Delegate to</label>
-              <input
-                id="to"
-                required
-                maxLength={NAME_MAX}
-                autoCapitalize="none"
-                aria-describedby="to-hint"
-                value={to}
-                onChange={({ target }) => setTo(target.value)}
-              />
-              <small id="to-hint">A user, such as ann, or a group, such as group:finance.</small>
-            </div>
-          )}
-          <TextArea
-            label={label}
-            text={text}
-            onText={setText}
-            rows={3}
-            required={!isDelegation}
-            problem={
-              length > TEXT_MAX
-                ? `Enter at most ${count(TEXT_MAX)} characters. The text has ${count(length)}.`
-                : ""
-            }
+    <ConfirmDialog title={title} button={title} isSafe work={send} onClose={onClose}>
+      <p className="talking">
+        {way === "reply"
+          ? (approval.talk.findLast(({ kind }) => kind === "asked_back")?.text ?? about)
+          : about}
+      </p>
+      {isDelegation && (
+        <div className="field">
+          <label htmlFor="to">Delegate to</label>
+          <input
+            id="to"
+            required
+            maxLength={NAME_MAX}
+            autoCapitalize="none"
+            aria-describedby="to-hint"
+            value={to}
+            onChange={({ target }) => setTo(target.value)}
           />
-          <footer>
-            <button className="primary">{title}</button>
-          </footer>
-        </Form>
-      </div>
-    </Dialog>
+          <small id="to-hint">A user, such as ann, or a group, such as group:finance.</small>
+        </div>
+      )}
+      <TextArea
+        label={label}
+        text={text}
+        onText={setText}
+        rows={3}
+        required={!isDelegation}
+        problem={
+          length > TEXT_MAX
+            ? `Enter at most ${count(TEXT_MAX)} characters. The text has ${count(length)}.`
+            : ""
+        }
+      />
+    </ConfirmDialog>
   )
 }

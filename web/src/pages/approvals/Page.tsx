@@ -1,7 +1,7 @@
 /** The Approvals page: lists change requests and the approval steps of executions. */
 
 import { Scale } from "lucide-react"
-import { useMemo, useSyncExternalStore } from "react"
+import { useCallback, useMemo, useSyncExternalStore } from "react"
 import type { Page } from ".."
 import { joinApprovers } from "../../api"
 import { ago, formatTime, pluralize } from "../../format"
@@ -10,18 +10,21 @@ import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
 import { allPages } from "../../components/allPages"
 import { Empty, ProblemNote } from "../../components/basics"
+import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { nameOf, useSession } from "../../session"
-import { RequestStatusBadge, UnapprovedChangeAlarm, WaitingCount } from "./indicators"
+import { ApprovalStatusBadge, RequestStatusBadge, UnapprovedChangeAlarm, WaitingCount } from "./indicators"
 import { ApprovalPage } from "./ApprovalPage"
-import { headingOf, formatLoopItem, formatTimeLeft } from "./approvals"
+import { describeWait, headingOf, formatLoopItem, formatTimeLeft } from "./approvals"
 import { ChangeRequestPage } from "./ChangeRequestPage"
 import {
   type ApprovalsResponse,
   isApproval,
   needsResubmit,
   approvalRoute,
+  approvalRow,
+  type PendingApproval,
   type ApprovalRow,
   rowsOf,
   titleOf,
@@ -53,6 +56,14 @@ const idOf = ({ id }: ApprovalRow) => id
 const rowRoute = (row: ApprovalRow): Parameters<typeof href> =>
   isApproval(row) ? approvalRoute(row) : [["approvals", row.id]]
 
+const approvalsIn = listOf<PendingApproval>("approvals")
+const INVOLVED: ReturnType<typeof listOf<ApprovalRow>> = (response) => approvalsIn(response).map(approvalRow)
+
+const requestersOf = (row: ApprovalRow) => (isApproval(row) ? row.requested_by : [row.by])
+const describeRequester = (row: ApprovalRow) =>
+  requestersOf(row).map(nameOf).join(", ") ||
+  (isApproval(row) && row.trigger ? `trigger ${row.trigger}` : "–")
+
 const NARROW = "(max-width: 760px)"
 function onResize(changed: () => void) {
   addEventListener("resize", changed)
@@ -63,7 +74,7 @@ function onResize(changed: () => void) {
 function describePending(row: ApprovalRow): string {
   if (isApproval(row) && row.may_reply) return "Your reply"
   if (!isApproval(row) && needsResubmit(row)) return `Resubmission by ${nameOf(row.by)}`
-  if (!isApproval(row) && row.status !== "waiting") return "–"
+  if (row.status !== "waiting") return "–"
   const missing = isApproval(row) ? pluralize(row.missing, "approval") : joinApprovers(row.waits_for)
   const agreed = new Set(row.agreed.map((one) => nameOf(typeof one === "string" ? one : one.by)))
   return agreed.size ? `${missing} (${[...agreed].join(", ")} approved)` : missing
@@ -78,14 +89,21 @@ function ApprovalList() {
     gap_ms: 3000,
     by: useMemo(() => allPages(get), [get]),
   })
+  const involved = useRows(`/v1/approvals${isAll ? "?all=1" : ""}`, INVOLVED, { gap_ms: 3000, by: get })
   const now = useNow(5000)
   const isNarrow = useSyncExternalStore(onResize, () => matchMedia(NARROW).matches)
   const rows = useMemo(() => {
-    const isMine = (row: ApprovalRow) => !isApproval(row) && nameOf(row.by) === nameOf(who.subject)
-    return (data ? rowsOf(data, who.subject) : []).filter(
+    const isMine = (row: ApprovalRow) => requestersOf(row).map(nameOf).includes(nameOf(who.subject))
+    return (data ? rowsOf(data, who.subject, involved.rows) : []).filter(
       (row) => !whose || (whose === "me" ? waitsFor(who.subject, row) : isMine(row)),
     )
-  }, [data, whose, who.subject])
+  }, [data, involved.rows, whose, who.subject])
+  // The table mixes several lists, so its rows are mapped to those of the paginated one by their share.
+  const scale = involved.rows.length / (rows.length || 1)
+  const onView = useCallback(
+    (first: number, last: number) => involved.onView(Math.floor(first * scale), Math.ceil(last * scale)),
+    [involved.onView, scale],
+  )
   const chips = [
     ["me", "Waiting for me"],
     ["mine", "Requested by me"],
@@ -118,8 +136,8 @@ function ApprovalList() {
           Include closed requests
         </label>
       </div>
-      <ProblemNote problem={error} />
-      {data && !rows.length ? (
+      <ProblemNote problem={error ?? (isAll || whose === "mine" ? involved.error : undefined)} />
+      {data && !involved.isLoading && !rows.length ? (
         <Empty
           title={whose ? "No approvals match this filter" : isAll ? "No approvals" : "No pending approvals"}
         >
@@ -129,7 +147,9 @@ function ApprovalList() {
             </a>
           ) : (
             <>
-              <p>Approval steps that you can respond to appear here, along with change requests.</p>
+              <p>
+                Approval steps that you requested or can respond to appear here, along with change requests.
+              </p>
               {!isAll && (
                 <div className="actions">
                   <a className="button" href={href(["approvals"], { all: "1" })}>
@@ -146,6 +166,7 @@ function ApprovalList() {
           className="requests"
           rows={rows}
           id={idOf}
+          onView={onView}
           rowHeight={isNarrow ? 76 : undefined}
           onOpen={(row) => go(...rowRoute(row))}
           head={
@@ -161,13 +182,12 @@ function ApprovalList() {
           cells={(row) => (
             <>
               <span role="gridcell">
-                {waitsFor(who.subject, row) ? (
-                  <RequestStatusBadge
-                    status="waiting"
-                    text={isApproval(row) && row.may_reply ? "reply needed" : "waiting for you"}
-                  />
+                {isApproval(row) ? (
+                  <ApprovalStatusBadge status={row.status} waiting={describeWait(row)} />
+                ) : waitsFor(who.subject, row) ? (
+                  <RequestStatusBadge status="waiting" text="waiting for you" />
                 ) : (
-                  !isApproval(row) && <RequestStatusBadge status={row.status} />
+                  <RequestStatusBadge status={row.status} />
                 )}
               </span>
               <span role="gridcell">
@@ -175,19 +195,19 @@ function ApprovalList() {
                   {isApproval(row) ? <Masked text={headingOf(row)} /> : titleOf(row)}
                 </a>{" "}
                 {isApproval(row) && (
-                  <em>{[row.workflow_id, formatLoopItem(row.path)].filter(Boolean).join(", ")}</em>
+                  <em>{[row.workflow_id, formatLoopItem(row)].filter(Boolean).join(", ")}</em>
                 )}
                 {!isApproval(row) && row.urgent && <span className="bad">emergency change</span>}
               </span>
-              <span role="gridcell" title={isApproval(row) ? undefined : row.by}>
-                {isApproval(row) ? "–" : nameOf(row.by)}
+              <span role="gridcell" title={requestersOf(row).join(", ")}>
+                {describeRequester(row)}
               </span>
               <span role="gridcell" title={describePending(row)}>
                 {describePending(row)}
               </span>
               <span role="gridcell">{ago(row.at, now)}</span>
               <span role="gridcell" title={formatTime(row.until)}>
-                {row.until && (isApproval(row) || row.status === "waiting") && (
+                {row.until && row.status === "waiting" && (
                   <>
                     {isNarrow && "expires "}
                     {formatTimeLeft(row.until, now)}
@@ -198,7 +218,7 @@ function ApprovalList() {
           )}
         />
       )}
-      <Count of="approval" rows={rows.length} hasMore={false} first="newest" />
+      <Count of="approval" rows={rows.length} hasMore={involved.hasMore} first="newest" />
     </div>
   )
 }

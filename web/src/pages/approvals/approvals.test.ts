@@ -29,10 +29,10 @@ test("a field shows which buttons require it", () => {
 
 test("only field errors are shown at a field", () => {
   const places = [
-    { path: "comment", message: "is required for rejected" },
+    { path: "comment", message: "is required to reject" },
     { path: "payload", message: "cannot be read" },
   ]
-  expect([...errorsByField(fieldsOf(plain), places)]).toEqual([["comment", "This is required for rejected."]])
+  expect([...errorsByField(fieldsOf(plain), places)]).toEqual([["comment", "This is required to reject."]])
 })
 
 test("one of several approvers is informed that the approval is still pending", () => {
@@ -48,5 +48,6 @@ test("the remaining time is shown in minutes, and items are numbered from one", 
   const now = Date.parse("2026-12-24T12:00:00Z")
   expect(formatTimeLeft("2026-12-26T15:00:30Z", now)).toBe("in 2 d 3 h")
   expect(formatTimeLeft("2026-12-24T11:59:00Z", now)).toBe("in under 1 min")
-  expect([formatLoopItem([]), formatLoopItem([0, 2])]).toEqual(["", "item 1.3"])
+  expect(formatLoopItem({ path: [1], is_call: true })).toBe("")
+  expect([[], [0, 2]].map((path) => formatLoopItem({ path, is_call: false }))).toEqual(["", "item 1.3"])
 })

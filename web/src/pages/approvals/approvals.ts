@@ -37,6 +37,10 @@ export interface ApprovalDetails {
   why_not: string | null
   may_reply: boolean
   talk: DiscussionEntry[]
+  /** Whether `path` is the number of a code workflow's call, and not a loop item. */
+  is_call: boolean
+  has_delegated: boolean
+  requested_by: string[]
 }
 
 /** A button on an approval form. */
@@ -109,6 +113,17 @@ export function confirmationMessage(
   return toLabel(port)
 }
 
+/** Describe an open approval from the user's point of view. */
+export const describeWait = (approval: {
+  may_answer: boolean
+  may_reply: boolean
+  has_delegated?: boolean
+}) => {
+  if (approval.may_reply) return "reply needed"
+  if (approval.has_delegated) return "delegated"
+  return approval.may_answer ? "waiting for you" : "waiting"
+}
+
 /** Format the remaining time to the minute, such as "in 2 d 3 h". */
 export function formatTimeLeft(until: string, now: number): string {
   const minutes = Math.floor((ms(until) - now) / 60_000)
@@ -116,5 +131,5 @@ export function formatTimeLeft(until: string, now: number): string {
 }
 
 /** Format a loop path with 1-based indexes, such as "item 3" or "item 1.2". */
-export const formatLoopItem = (path: number[] = []) =>
-  path.length ? `item ${path.map((at) => at + 1).join(".")}` : ""
+export const formatLoopItem = ({ path, is_call }: Pick<ApprovalDetails, "path" | "is_call">) =>
+  path.length && !is_call ? `item ${path.map((at) => at + 1).join(".")}` : ""

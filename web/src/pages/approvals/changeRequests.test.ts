@@ -40,6 +40,12 @@ const approval: PendingApproval = {
   at: "2026-12-24T12:00:00Z",
   agreed: [],
   missing: 1,
+  may_answer: true,
+  may_reply: false,
+  status: "waiting",
+  is_call: false,
+  requested_by: [],
+  trigger: null,
 }
 
 test("items that wait for the current user come first", () => {

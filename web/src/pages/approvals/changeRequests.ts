@@ -1,7 +1,9 @@
 /** Types and pure helpers for change requests, and for listing them together with pending approval steps. */
 
 import { joinApprovers, type Definition, type Json } from "../../api"
+import { ms } from "../../format"
 import { describeOperation } from "../../operationNames"
+import type { ApprovalDetails } from "./approvals"
 
 export type ChangeRequestStatus = "waiting" | "agreed" | "done" | "refused" | "withdrawn" | "expired" | "void"
 
@@ -40,7 +42,7 @@ export interface LabelMove {
   after: Definition | null
 }
 
-/** An approval step that the current user may decide. */
+/** An approval step in a list. */
 export interface PendingApproval {
   execution_id: string
   workflow_id: string
@@ -51,8 +53,13 @@ export interface PendingApproval {
   title: string | null
   at: string
   until: string | null
-  /** Whether it is listed because an approver requested information from the current user. */
-  may_reply?: boolean
+  /** Whether an approver has requested information from the current user. */
+  may_reply: boolean
+  may_answer: boolean
+  status: ApprovalDetails["status"]
+  is_call: boolean
+  requested_by: string[]
+  trigger: string | null
   agreed: string[]
   /** The number of approvals that are still required. */
   missing: number
@@ -89,7 +96,9 @@ export const needsResubmit = ({ status, send_again }: ChangeRequest) => status =
 
 /** Return whether an item needs action from the user whose subject is `me`. */
 export const waitsFor = (me: string, one: ChangeRequest | PendingApproval) =>
-  isApproval(one) || (one.status === "waiting" && one.may_agree) || (needsResubmit(one) && one.by === me)
+  isApproval(one)
+    ? one.may_answer || one.may_reply
+    : (one.status === "waiting" && one.may_agree) || (needsResubmit(one) && one.by === me)
 
 /** Count the items that need action from the user `me`. */
 export const countPending = ({ decisions, approvals }: ApprovalsResponse, me: string) =>
@@ -98,12 +107,25 @@ export const countPending = ({ decisions, approvals }: ApprovalsResponse, me: st
 /** Return whether the call was run as urgent and still needs approval. */
 export const isUnapprovedUrgent = ({ urgent, status }: ChangeRequest) => !!urgent && status === "waiting"
 
-/** Merge change requests and approvals into one list. Items that need action from `me` come first. */
-export const rowsOf = ({ decisions, approvals }: ApprovalsResponse, me: string): ApprovalRow[] => [
-  ...decisions.filter((one) => waitsFor(me, one)),
-  ...approvals.map((one) => ({ ...one, id: approvalId(one) })),
-  ...decisions.filter((one) => !waitsFor(me, one)),
-]
+export const approvalRow = (one: PendingApproval) => ({ ...one, id: approvalId(one) })
+
+/**
+ * Merge change requests and approvals into one list. Items that need action from `me` come first, and the others
+ * follow, newest first. `involved` may repeat the approvals that wait for `me`.
+ */
+export const rowsOf = (
+  { decisions, approvals }: ApprovalsResponse,
+  me: string,
+  involved: ApprovalRow[] = [],
+): ApprovalRow[] => {
+  const pending = new Set(approvals.map(approvalId))
+  const others = [...decisions, ...involved].filter((one) => !waitsFor(me, one) && !pending.has(one.id))
+  return [
+    ...decisions.filter((one) => waitsFor(me, one)),
+    ...approvals.map(approvalRow),
+    ...others.sort((one, other) => ms(other.at) - ms(one.at)),
+  ]
+}
 
 /** Return the name of the resource in an API path, such as a schedule, calendar, key, data class or legal hold. */
 function resourceName(path = ""): string {

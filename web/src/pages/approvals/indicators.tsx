@@ -2,10 +2,14 @@
 
 import { joinApprovers } from "../../api"
 import { count, formatTime, pluralize } from "../../format"
+import { usePolling } from "../../live"
 import { href } from "../../route"
 import { nameOf, usePermission, useSession } from "../../session"
-import { usePendingApprovals } from "./pendingApprovals"
+import type { ApprovalDetails } from "./approvals"
+import { refreshApprovals, usePendingApprovals } from "./pendingApprovals"
 import { isUnapprovedUrgent, type ChangeRequestStatus, titleOf, countPending } from "./changeRequests"
+
+const POLL_MS = 60_000
 
 const STATUSES: Record<ChangeRequestStatus, { label: string; look: string }> = {
   waiting: { label: "waiting", look: "waiting" },
@@ -30,9 +34,28 @@ export const RequestStatusBadge = ({
   </span>
 )
 
+const CLOSED = {
+  decided: ["done", "decided"],
+  timed_out: ["expired", "timed out"],
+  ended: ["withdrawn", "closed"],
+} as const
+
+/** The status of an approval step. `waiting` is the text for an open one. */
+export function ApprovalStatusBadge({
+  status,
+  waiting,
+}: {
+  status: ApprovalDetails["status"]
+  waiting: string
+}) {
+  const [look, text] = status === "waiting" ? [status, waiting] : CLOSED[status]
+  return <RequestStatusBadge status={look} text={text} />
+}
+
 /** The navigation badge with the number of items that are waiting for the current user. */
 export function WaitingCount() {
   const latest = usePendingApprovals()
+  usePolling(refreshApprovals, POLL_MS) // This also refreshes the store at once after each action.
   const { who } = useSession()
   const waiting = latest && countPending(latest, who.subject)
   if (!waiting) return null

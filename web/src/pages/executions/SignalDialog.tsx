@@ -3,9 +3,9 @@
 import { useState } from "react"
 import { apiPath, type Json, post } from "../../api"
 import { uploadFilesIfLarge } from "../../files"
-import { Dialog } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { JsonField } from "../../components/fields/Fields"
-import { Form, useIdempotencyKey } from "../../components/Form"
+import { useIdempotencyKey } from "../../components/Form"
 
 export interface SignalTarget {
   /** The signal that a step is waiting for, which prefills the name. */
@@ -43,23 +43,24 @@ export function SignalDialog({ execution, name: initialName, onClose }: SignalPr
   const [payload, setPayload] = useState<Json>()
   const send = useSignal(execution)
   return (
-    <Dialog title="Send a signal" onClose={onClose}>
-      <Form work={() => send(name.trim(), payload ?? null)} onDone={onClose}>
-        <div className="field">
-          <label htmlFor="signal">Name</label>
-          <input id="signal" required value={name} onChange={(event) => setName(event.target.value)} />
-        </div>
-        <JsonField
-          label="Payload"
-          value={payload}
-          onChange={setPayload}
-          placeholder="null"
-          hint="A JSON value, which becomes the result of the waiting step."
-        />
-        <footer>
-          <button className="primary">Send</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title="Send a signal"
+      button="Send"
+      isSafe
+      work={() => send(name.trim(), payload ?? null)}
+      onClose={onClose}
+    >
+      <div className="field">
+        <label htmlFor="signal">Name</label>
+        <input id="signal" required value={name} onChange={(event) => setName(event.target.value)} />
+      </div>
+      <JsonField
+        label="Payload"
+        value={payload}
+        onChange={setPayload}
+        placeholder="null"
+        hint="A JSON value, which becomes the result of the waiting step."
+      />
+    </ConfirmDialog>
   )
 }
