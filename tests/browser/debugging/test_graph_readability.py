@@ -12,7 +12,20 @@ from tests.support.rigs.classified_data import flow, step
 from tests.waiting import eventually
 
 NAME_PIXELS_MIN = 11
-NAMES = ["load_order", "check_stock", "reserve_items", "price_items", "add_shipping", "add_tax", "charge_card", "write_invoice", "notify_store", "book_courier", "send_receipt", "close_order"]
+NAMES = [
+    "load_order",
+    "check_stock",
+    "reserve_items",
+    "price_items",
+    "add_shipping",
+    "add_tax",
+    "charge_card",
+    "write_invoice",
+    "notify_store",
+    "book_courier",
+    "send_receipt",
+    "close_order",
+]
 STEPS = [step(name, "expression", expression="1") for name in NAMES]
 CHAIN = flow(*STEPS, edges=" ".join(map(">".join, pairwise(NAMES))))
 BRANCHED = flow(

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.interface.approvals import APPROVAL
+from node.coordinator.interface.executions import Program
 from node.coordinator.interface.leader_extensions import PossibleApproval
 from node.coordinator.interface.rules import compensated_steps, rewound, why_not_rewound
 from node.coordinator.interface.state import (
