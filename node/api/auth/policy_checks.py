@@ -41,6 +41,10 @@ class PolicyChecker(Protocol):
         """Evaluate the policies for a call. On a node without a replica, the result may be a few seconds stale."""
         ...
 
+    async def permitted(self, caller: Caller) -> list[Permission]:
+        """Return the permissions that the caller has on any resource. This works whenever `verdict` does."""
+        ...
+
 
 def caller_for_route(caller: Caller, route: RouteSpec) -> Caller:
     """Return the caller with the route's permission attached. A dry run counts as already approved."""

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Self
 
+from node.api.shared.queries import ListPermissions
 from node.authorization.evaluator import AuthorizationDecision, PolicyResource
 from node.authorization.permissions import Permission
 from node.caller import Caller, current_caller
@@ -20,7 +21,7 @@ from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.interface.authorization import Authorizer, caller_cache_key
-from node.errors import ThaiyyalError
+from node.errors import ThaiyyalError, Unavailable
 from node.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
 
@@ -28,6 +29,8 @@ CACHE_TTL_S: Final = 5.0
 USAGE_REPORT_INTERVAL_S: Final = 60.0
 """The interval at which used grants are reported to the leader, in one batch."""
 _CACHED_MAX: Final = 10_000
+_LEADER_WAIT_S: Final = 1.0
+"""The time that a list of permissions waits for the leader, if this node's replica can supply it too."""
 
 
 class CallAuthorizationService(BackgroundService):
@@ -111,6 +114,16 @@ class CallAuthorizationService(BackgroundService):
             self._verdicts.clear()
         self._verdicts[key] = verdict, self._loop.time() + CACHE_TTL_S
         return verdict
+
+    async def permitted(self, caller: Caller) -> list[Permission]:
+        """Return the caller's permissions from the leader, or in an outage from the replica that `verdict` uses."""
+        if self._rights is not None and self._may_use_replica(caller):
+            with suppress(Unavailable, TimeoutError):
+                async with asyncio.timeout(_LEADER_WAIT_S):
+                    return await self._call_leader(ListPermissions())
+            if self._may_use_replica(caller):
+                return self._rights.permitted(caller)
+        return await self._call_leader(ListPermissions())
 
     async def run(self) -> None:
         """Periodically report grant usage, until cancelled."""

@@ -19,7 +19,6 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.partitions import query_partitions
-from node.api.shared.queries import ListPermissions
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import ROLES, Permission, list_permissions
 from node.caller import person_of
@@ -100,8 +99,8 @@ async def whoami(call: Call) -> WhoAmI:
 
     The console shows only the features that these permissions allow.
     """
-    caller = call.caller
-    permissions = await call.call_leader(ListPermissions()) if caller.asks else list_permissions(caller)
+    caller, policies = call.caller, call.node.policies
+    permissions = await policies.permitted(caller) if policies and caller.asks else list_permissions(caller)
     return from_fields(WhoAmI, caller, person=person_of(caller.subject), permissions=permissions)
 
 
