@@ -323,7 +323,13 @@ class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):
     forced: bool = False
     by: str = ""
     reason: str = ""
-    calls: Count = 0  # Calls in the window since the breaker last closed.
+    calls: Annotated[
+        Count,
+        Doc(
+            "The recent calls, or those that opened the breaker. 0 for a forced breaker, and for one that opened "
+            "under an earlier leader."
+        ),
+    ] = 0
     failures: Count = 0
     slow: Count = 0
     parked: Count = 0  # Attempts that wait for the breaker.

@@ -340,7 +340,7 @@ class SyncClient(BlockingClient):
         )
 
     def queues(self) -> tuple[Mapping[str, Any], ...]:
-        """List the queues that have tasks, are paused, or are named by a worker."""
+        """List the default queue, and those that were used recently, are paused, or are named by a worker."""
         return self._wait(self._calls.queues())
 
     def autoscale(

@@ -405,7 +405,7 @@ class Client:
         return _as_mapping(await self._connection.call("GET", "/v1/usage", query=query))
 
     async def queues(self) -> tuple[Mapping[str, Any], ...]:
-        """List the queues that have tasks, are paused, or are named by a worker."""
+        """List the default queue, and those that were used recently, are paused, or are named by a worker."""
         return tuple((await self._connection.call("GET", "/v1/queues"))["queues"])
 
     async def autoscale(

@@ -68,7 +68,7 @@ def _show_breakers(breakers: Sequence[Mapping[str, Any]], *, as_json: bool) -> N
             breaker["tenant"],
             breaker["step_type"],
             breaker["destination"] or "–",
-            f"{breaker['failures']}/{breaker['calls']}",
+            f"{breaker['failures']}/{breaker['calls']}" if breaker["calls"] else "–",
             breaker["parked"],
             breaker["until"] or "–",
             f"{breaker['by']} {breaker['reason']}".strip(),

@@ -12,7 +12,7 @@ from cli.common.approval_options import change_request_options
 from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option
-from cli.ui.output import note, print_json, print_table
+from cli.ui.output import print_json, print_table
 
 PARENT = "cluster"
 
@@ -76,9 +76,6 @@ def _waiting(queue: Mapping[str, Any]) -> int | str:
 def _show_queues(queues: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
     if as_json:
         print_json([dict(queue) for queue in queues])
-        return
-    if not queues:
-        note("no queue has tasks or is paused")
         return
     rows = [
         (

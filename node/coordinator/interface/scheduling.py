@@ -14,6 +14,7 @@ from node.coordinator.leader.scheduling.lanes import (
 from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
 from node.coordinator.leader.scheduling.queue_demand import (
     BACKLOG_CLEAR_S,
+    DEFAULT_QUEUE,
     DispatchRate,
     runners_for_backlog,
     slots_busy,

@@ -59,7 +59,7 @@ Breakers = Annotated[list[BreakerView], Envelope("Breakers", "breakers")]
 
 @Route("GET /v1/queues", "listQueues", Permission.CLUSTER, problems=(503,))
 async def queues(call: Call) -> Queues:
-    """List the queues that have tasks, are paused, or are named by a worker."""
+    """List the default queue, and those that were used recently, are paused, or are named by a worker."""
     return await _all_queues(call)
 
 

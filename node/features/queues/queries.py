@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ListQueues(Query[list[QueueView]], frozen=True):
-    """Lists the queues that have tasks, are paused, or are named by a worker."""
+    """Lists the default queue, and those that were used recently, are paused, or are named by a worker."""
 
     method = "engine.queues"
     allowed_callers = "any node"

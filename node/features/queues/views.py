@@ -7,14 +7,14 @@ from collections.abc import Iterable
 
 from msgspec.structs import asdict
 
-from node.coordinator.interface.scheduling import Scheduler, WaitingReason
+from node.coordinator.interface.scheduling import DEFAULT_QUEUE, Scheduler, WaitingReason
 from node.coordinator.interface.state import State
 from node.coordinator.interface.views import QueueDemand, QueueDemandInRegions, QueueView, QueueViewInRegions
 from node.language.policies.regions import REGION
 
 
 def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
-    """Return a view of each queue that is paused, has a backlog, or is named by a worker."""
+    """Return a view of each queue that is the default, is paused, was used recently, or is named by a worker."""
     backlog = scheduler.inspector.backlog()
     oldest, handed_out = scheduler.inspector.oldest(), scheduler.inspector.dispatched_by_queue()
     unfit: dict[str, int] = {}
@@ -22,7 +22,7 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
     for lane in lanes:
         if (lane.labels or lane.needs_walls or lane.package) and not lane.workers_fitting:
             unfit[lane.queue] = unfit.get(lane.queue, 0) + lane.waiting
-    names = {*state.paused_queues, *backlog}
+    names = {DEFAULT_QUEUE, *state.paused_queues, *backlog, *handed_out}
     for worker in scheduler.workers.values():
         names.update(worker.queues or ())
     views = []

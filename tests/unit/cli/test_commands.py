@@ -17,7 +17,7 @@ from cli.main import commands
 from node.errors import Overloaded, RequestInvalid, StorageFull
 from node.errors import Problem as NodeProblem
 from node.features.executions.control.queries import CancelExecution, OperateOnExecution
-from node.features.queues.queries import ForceBreakerState, ListBreakers, ListQueues
+from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.codec import decode
 from node.process.network import VERSION
 from tests.features.executions.control.test_signals import started, then_signal
@@ -133,13 +133,11 @@ async def test_list_prints_lines_for_awk_and_json_for_programs(
         ("workflows list", ["thaiyyal-node workflows register"]),
         ("kv list", ["thaiyyal-node kv set"]),
         ("kv list flags/", []),
-        ("queues list", []),
     ],
 )
 async def test_an_empty_list_says_what_to_do_next(
     served: Served, command: Command, arguments: str, values: list[str]
 ) -> None:
-    served.engine.responses[ListQueues] = lambda _: []  # Other tenants share the queues.
     status, out, err = await command(*arguments.split(), "--node", served.address)
     assert (status, out) == (0, "")
     assert err == transcribed(*values)
@@ -253,7 +251,8 @@ async def test_operations_record_the_actor_and_reason(served: Served, command: C
 async def test_queues_are_paused_and_resumed(served: Served, command: Command) -> None:
     node = ("--node", served.address)
     status, out, _ = await command("queues", "pause", "gpu", "--by", "ann", "--reason", "repair", *node)
-    assert (status, out.split()[0], out.split()[-2:]) == (0, "gpu", ["anonymous", "repair"])
+    rows = {line.split()[0]: line.split() for line in out.splitlines()}
+    assert (status, rows["gpu"][-2:], "default" in rows) == (0, ["anonymous", "repair"], True)
     _, out, _ = await command("queues", "list", "--json", *node)
     assert [(queue["name"], queue["claimed_by"]) for queue in json.loads(out) if queue["paused"]] == [
         ("gpu", "ann")

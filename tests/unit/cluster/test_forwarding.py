@@ -619,12 +619,13 @@ async def test_a_repeated_operation_is_carried_out_once(rig: Rig) -> None:
 
 
 async def test_a_retried_queue_pause_and_resume_succeed(rig: Rig) -> None:
-    [queue] = await with_lost_response(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", by="ann")))
+    [_, queue] = await with_lost_response(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", by="ann")))
     assert (queue.name, queue.paused_by) == ("q", "ann")
-    assert await with_lost_response(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", False))) == []
+    [queue] = await with_lost_response(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", False)))
+    assert queue.name == "default"
     with pytest.raises(Conflict, check=transcribed("q")):
         await rig.engine.call_leader(SetQueuePaused("q", False))
-    assert await rig.engine.call_leader(ListQueues()) == []
+    assert await rig.engine.call_leader(ListQueues()) == [queue]
 
 
 async def test_breaker_requests_are_forwarded(rig: Rig) -> None:

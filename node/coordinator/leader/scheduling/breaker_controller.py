@@ -65,6 +65,7 @@ class BreakerController:
             probes=settings.breaker_probes,
         )
         self._windows = CallWindows(settings.breaker_window_s, settings.breaker_windows_max)
+        self._opened_by: dict[str, tuple[int, int, int]] = {}  # The counts that opened each breaker.
         self._probes: dict[str, dict[AttemptKey, None]] = {}  # Running probes, by breaker.
         self._probe_of: dict[AttemptKey, str] = {}
         # Breakers with a pending transition, and the `since` of the row that it applies to.
@@ -75,6 +76,7 @@ class BreakerController:
     def clear(self) -> None:
         """Reset the controller after a leadership change."""
         self._windows.clear()
+        self._opened_by.clear()
         self._probes.clear()
         self._probe_of.clear()
         self._proposed.clear()
@@ -85,6 +87,9 @@ class BreakerController:
         """Resume managing the breakers that are in the state. Pending commands may have been refused."""
         self._proposed.clear()
         self._releasing.clear()
+        self._opened_by = {
+            id: each for id, each in self._opened_by.items() if id in self._state.breakers.rows
+        }
         for id in {*self._state.breakers.rows, *self._state.breakers.parked}:
             self.reconcile(id)
 
@@ -174,6 +179,8 @@ class BreakerController:
                 window = self._windows.get_or_create(name)
                 window.add(now, failed=outcome == FAILED, slow=slow)
                 reason = window.reason_to_open(now, self._rules) if outcome == FAILED or slow else ""
+                if reason and name.id not in self._proposed:
+                    self._opened_by[name.id] = window.counts(now)
                 if reason:
                     self._propose_transition(None, name, OPEN, self._rules.open_s, reason)
             return
@@ -221,6 +228,8 @@ class BreakerController:
         for key in self._probes.pop(id, {}):
             self._probe_of.pop(key, None)
         row = self._state.breakers.rows.get(id)
+        if row is None or row.forced:
+            self._opened_by.pop(id, None)
         if row is not None:
             self._windows.forget(BreakerName(row.tenant, row.step_type, row.destination))
         self.reconcile(id)
@@ -271,7 +280,7 @@ class BreakerController:
 
     def views(self) -> list[BreakerView]:
         """Return the breakers that have a row in the state or calls in their window."""
-        return breaker_views(self._state, self._windows, self._cluster_clock.now())
+        return breaker_views(self._state, self._windows, self._opened_by, self._cluster_clock.now())
 
     def name_for(self, id: str) -> BreakerName | None:
         """Return the name of the breaker that `views` lists under this id, or None."""
@@ -281,14 +290,18 @@ class BreakerController:
         return None
 
 
-def breaker_views(state: State, windows: CallWindows, now: float) -> list[BreakerView]:
+def breaker_views(
+    state: State, windows: CallWindows, opened_by: dict[str, tuple[int, int, int]], now: float
+) -> list[BreakerView]:
     """Return the breaker views sorted by name, with the closed ones last."""
     counted = {name.id: (name, window.counts(now)) for name, window in windows.items()}
     views = []
     for id in {*state.breakers.rows, *counted}:
         row = state.breakers.rows.get(id)
         calls, failures, slow = counted[id][1] if id in counted else (0, 0, 0)
-        if row is None and not calls:
+        if row is not None:
+            calls, failures, slow = opened_by.get(id, (0, 0, 0))
+        elif not calls:
             continue
         name = counted[id][0] if row is None else BreakerName(row.tenant, row.step_type, row.destination)
         view = BreakerView(

@@ -348,14 +348,14 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
 async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
-        [queue] = await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann", reason="repair"))
+        [_, queue] = await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann", reason="repair"))
         assert (queue.name, queue.paused_by, queue.reason, queue.workers) == ("gpu", "ann", "repair", 1)
         (held,) = await rig.engine.starts.start([rig.request("gpu")])
         assert (await rig.run()).status == "completed"
         assert [task.plan_hash for task in rig.workers.seen] == [ONE.hash]
         # a second pause does not replace the first
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="bob"))
-        [queue] = await engine_of(rig.engine).call_leader(ListQueues())
+        [_, queue] = await engine_of(rig.engine).call_leader(ListQueues())
         assert (queue.waiting, queue.paused_by, queue.handed_out, queue.unfit) == (1, "ann", 0, 0)
         assert queue.waiting_since == held.created_at
         [reason] = (await explain_execution(rig.engine, held.id)).reasons
@@ -365,14 +365,21 @@ async def test_a_paused_queue_dispatches_nothing_while_other_queues_continue(tmp
         await rig.engine.replica.flush()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         await settle()
-        assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == ["ann"]
+        assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == [
+            "",
+            "ann",
+        ]
         rig.request()  # skip the id that was used before the restart
         (second,) = await rig.engine.starts.start([rig.request("gpu")])
         await settle()
         assert rig.workers.seen == []
         await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
         assert (await rig.engine.executions.get(second.id, wait_s=5)).status == "completed"
-        assert await engine_of(rig.engine).call_leader(ListQueues()) == []
+        idle = await engine_of(rig.engine).call_leader(ListQueues())
+        assert [(view.name, view.waiting, view.paused_since) for view in idle] == [
+            ("default", 0, None),
+            ("gpu", 0, None),
+        ]
         with pytest.raises(Conflict, check=transcribed("gpu")):
             await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
 

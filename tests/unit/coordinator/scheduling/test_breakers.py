@@ -304,6 +304,8 @@ async def test_a_failing_service_opens_the_breaker_and_later_attempts_are_parked
         assert (view.state, view.destination, view.step_type) == ("open", "api.example:443", "http")
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", view.reason) == transcribed("30 s")
         assert view.parked >= 1
+        assert view.calls >= 4
+        assert view.reason.startswith(f"{view.failures} of {view.calls} ")
 
 
 def msgspec_settings(*, open_s):

@@ -1,8 +1,8 @@
 /** Lists everything that rejects new executions or keeps accepted work from starting. */
 
-import { count } from "../../format"
+import { count, sentence } from "../../format"
 import { useQuery } from "../../live"
-import { ProblemNote } from "../../components/basics"
+import { ProblemNote, renderInlineCode } from "../../components/basics"
 import { href } from "../../route"
 import { usePermission } from "../../session"
 
@@ -22,7 +22,7 @@ const REFRESH_MS = 5000
 export function Blockers() {
   const path = usePermission("executions:read") ? "/v1/blockers" : null
   const { data, error } = useQuery<{ blockers: Blocker[]; truncated: boolean }>(path, { gap_ms: REFRESH_MS })
-  if (error && !data) return <ProblemNote problem={error} />
+  if (error) return <ProblemNote problem={error} />
   if (!data?.blockers.length) return null
   return (
     <>
@@ -35,8 +35,8 @@ export function Blockers() {
             <header>
               <h2>{blocker.workflow ?? (blocker.tenant ? `Tenant ${blocker.tenant}` : "Cluster")}</h2>
             </header>
-            <p>{blocker.text}</p>
-            {blocker.to_change && <p className="hint">How to fix: {blocker.to_change}</p>}
+            <p>{renderInlineCode(sentence(blocker.text))}</p>
+            {blocker.to_change && <p className="hint">How to fix: {renderInlineCode(blocker.to_change)}</p>}
             {blocker.execution_id && (
               <p>
                 {blocker.waiting > 0 && `${count(blocker.waiting)} waiting. `}

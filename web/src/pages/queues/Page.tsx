@@ -6,11 +6,14 @@ import type { Page } from ".."
 import { apiPath, post } from "../../api"
 import { ago, count, duration, ms, pluralize } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { runWithToast, Empty, ProblemNote, StatusMark } from "../../components/basics"
+import { ProblemNote, StatusMark } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { type PartialView, UnavailablePartitions } from "../../components/UnavailablePartitions"
 import { href } from "../../route"
-import { IfPermitted, usePermission } from "../../session"
+import { IfPermitted } from "../../session"
 import { Blockers } from "./Blockers"
+import { Breakers } from "./Breakers"
+import "./page.css"
 
 export const page: Page = {
   place: 23,
@@ -33,23 +36,6 @@ interface Queue {
   paused_since: string | null
   paused_by: string
   reason: string
-}
-
-interface Breaker {
-  id: string
-  tenant: string
-  step_type: string
-  destination: string
-  state: "open" | "half_open" | "closed"
-  since: string | null
-  until: string | null
-  forced: boolean
-  by: string
-  reason: string
-  calls: number
-  failures: number
-  slow: number
-  parked: number
 }
 
 export default function QueuesPage() {
@@ -91,30 +77,15 @@ function useRates(queues: Queue[] | undefined): Map<string, number> {
 }
 
 function Queues() {
-  const { data, error, reload } = useQuery<{ queues: Queue[] } & PartialView>("/v1/queues")
+  const { data, error } = useQuery<{ queues: Queue[] } & PartialView>("/v1/queues")
   const rates = useRates(data?.queues)
   const now = useNow(1000)
-  if (error && !data) return <ProblemNote problem={error} />
-  if (data && !data.queues.length && !data.unavailable_partitions)
-    return (
-      <Empty title="No active queues">
-        <p>A queue appears here when it has tasks, is paused, or is named by a worker.</p>
-        <div className="actions">
-          <a className="button" href={href(["cluster"])}>
-            View nodes
-          </a>
-        </div>
-      </Empty>
-    )
+  if (error) return <ProblemNote problem={error} />
   return (
     <div className="cards">
       <UnavailablePartitions of={data} />
       {data?.queues.map((queue) => {
         const isPaused = queue.paused_since !== null
-        const togglePause = () =>
-          runWithToast(isPaused ? "Queue resumed" : "Queue paused. Running tasks will finish.", () =>
-            post(apiPath("queues", queue.name, isPaused ? "resume" : "pause"), { reason: "" }),
-          ).then(reload)
         const isStuck = queue.waiting > 0 && queue.workers === 0
         return (
           <article
@@ -125,7 +96,12 @@ function Queues() {
               <h2>{queue.name}</h2>
               {isPaused && <StatusMark status="paused" />}
               <IfPermitted may="cluster:operate">
-                <button onClick={() => void togglePause()}>{isPaused ? "Resume" : "Pause"}</button>
+                <ActionButton
+                  done={isPaused ? "Queue resumed" : "Queue paused. Running tasks will finish."}
+                  work={() => post(apiPath("queues", queue.name, isPaused ? "resume" : "pause"))}
+                >
+                  {isPaused ? "Resume" : "Pause"}
+                </ActionButton>
               </IfPermitted>
             </header>
             <dl className="facts">
@@ -160,83 +136,14 @@ function Queues() {
             )}
             {isPaused && (
               <p className="hint">
-                Paused {ago(queue.paused_since!, now)} {queue.paused_by && `by ${queue.paused_by}`}{" "}
+                Paused {ago(queue.paused_since!, now)}
+                {queue.paused_by && ` by ${queue.paused_by}`}
                 {queue.reason && `: ${queue.reason}`}
               </p>
             )}
           </article>
         )
       })}
-    </div>
-  )
-}
-
-function Breakers() {
-  const canForce = usePermission("executions:operate")
-  const { data, error, reload } = useQuery<{ breakers: Breaker[] }>("/v1/breakers")
-  const now = useNow(1000)
-  if (error && !data) return <ProblemNote problem={error} />
-  if (data && !data.breakers.length)
-    return (
-      <Empty title="No recent calls to external services">
-        A circuit breaker opens when a service fails or is slow. Steps that call the service then wait until
-        it recovers.
-      </Empty>
-    )
-  const force = (breaker: Breaker, state: string) =>
-    void runWithToast(state === "auto" ? "Override removed" : `Circuit breaker forced ${state}`, () =>
-      post(apiPath("breakers", breaker.id, "force"), { state }),
-    ).then(reload)
-  return (
-    <div className="scroll">
-      <table className="plain">
-        <thead>
-          <tr>
-            <th>State</th>
-            <th>Service</th>
-            <th>Step type</th>
-            <th>Calls</th>
-            <th>Failed</th>
-            <th>Slow</th>
-            <th>Waiting steps</th>
-            <th>Next probe</th>
-            {canForce && <th>Override</th>}
-          </tr>
-        </thead>
-        <tbody>
-          {data?.breakers.map((breaker) => (
-            <tr key={breaker.id}>
-              <td>
-                <StatusMark status={breaker.state} />{" "}
-                {breaker.forced && <span className="tag">forced {breaker.by && `by ${breaker.by}`}</span>}
-              </td>
-              <th scope="row">{breaker.destination || "–"}</th>
-              <td>{breaker.step_type}</td>
-              <td className="figure">{count(breaker.calls)}</td>
-              <td className={`figure ${breaker.failures ? "bad" : ""}`}>{count(breaker.failures)}</td>
-              <td className="figure">{count(breaker.slow)}</td>
-              <td className="figure">{count(breaker.parked)}</td>
-              <td className="figure">
-                {breaker.until && !breaker.forced
-                  ? `in ${duration(Math.max(0, ms(breaker.until) - now))}`
-                  : "–"}
-              </td>
-              {canForce && (
-                <td className="line">
-                  {breaker.forced ? (
-                    <button onClick={() => force(breaker, "auto")}>Remove override</button>
-                  ) : (
-                    <>
-                      <button onClick={() => force(breaker, "open")}>Force open</button>
-                      <button onClick={() => force(breaker, "closed")}>Force closed</button>
-                    </>
-                  )}
-                </td>
-              )}
-            </tr>
-          ))}
-        </tbody>
-      </table>
     </div>
   )
 }
