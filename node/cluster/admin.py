@@ -67,6 +67,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     expected_empty: tuple[float, float] | None = None
     votes_in: tuple[str, ...] = ()  # the other partitions that may still need a draining node's vote
     keeps_vote: bool = False  # it drains for a restart
+    needed_for_majority: bool = False  # it drains, and stopping it now would leave no majority
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):
@@ -79,10 +80,15 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     voters_live: Count
     voters_wanted: Count
     losses_survived: Annotated[
-        int, Doc("The number of voters that can fail now without stopping the cluster.")
+        int,
+        Doc(
+            "The number of voters that can fail now without stopping the cluster. It is negative if the "
+            "majority is lost."
+        ),
     ]
     members: Count
     members_up: Count
+    members_draining: Count = 0
     commit_index: Count
     applied_index: Count
     executions_live: Count

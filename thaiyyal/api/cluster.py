@@ -65,6 +65,7 @@ class Cluster:
     feature_level_held_by: Sequence[str] = ()
     trust: str = ""
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    members_draining: int = 0
 
     served_by = RenamedField[str]()
     feature_level_limited_by = RenamedField[Sequence[str]]()
@@ -113,6 +114,7 @@ class Member:
     region: str = ""  # empty if not configured
     witness: bool = False  # votes but runs no tasks; its `role` is voter
     home: str = ""  # its preferred region for the leader
+    needed_for_majority: bool = False  # it is draining, and must not be stopped yet
 
     drain_eta = RenamedField[ExpectedTime | None]()
     shutdown_at = RenamedField[str | None]()

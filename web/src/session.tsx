@@ -11,6 +11,7 @@ import {
   useState,
 } from "react"
 import { fetchUnauthenticated, get, ownerOfToken, Problem, session, extractToken } from "./api"
+import { ProblemNote } from "./components/basics"
 import { askToConfirm } from "./components/Confirmation"
 import { countUnsentDrafts } from "./drafts/localDraftStore"
 import { pluralize } from "./format"
@@ -182,11 +183,17 @@ export function SessionGate({ children }: { children: ReactNode }) {
     return (
       form ||
       (problem && (
-        <div className="login">
-          <p role="status">
-            {problem.message} {problem.advice}
-          </p>
-        </div>
+        <main className="login">
+          <div className="unavailable">
+            <img src={icon} alt="" width="36" height="36" />
+            <h1>This node cannot check your login</h1>
+            <ProblemNote problem={problem} />
+            <p>
+              This page retries automatically. To find the cause, run <code>thaiyyal-node status</code> on a
+              voter's machine, or open the link that <code>thaiyyal-node console</code> prints there.
+            </p>
+          </div>
+        </main>
       ))
     )
   const leave = async () => {

@@ -22,6 +22,7 @@ export interface ClusterSummary {
   losses_survived: number
   members: number
   members_up: number
+  members_draining: number
   executions_live: number
   tasks_queued: number
   tasks_running: number

@@ -106,7 +106,7 @@ def command(
 
 def _has_useful_detail(member: Member) -> bool:
     """Return whether `detail` says what the drain means for the regions, or why the cluster still needs the voter."""
-    return is_regional_voter(member) or "do not stop it yet" in member.detail
+    return is_regional_voter(member) or member.needed_for_majority
 
 
 def _running(member: Member) -> str:

@@ -651,13 +651,25 @@ def _describe_waits(
             for seat in now.seats
             if seat.vote == "learner" and is_eligible_voter(seat)
         ]
-    short = settings.voters - len(
-        [s for s in now.seats if is_eligible_voter(s) and (s.alive or s.id == now.leader_id)]
-    )
-    if short > 0:
-        more = "one more node must" if short == 1 else f"{short} more nodes must"
-        texts.append(f"{more} join to reach {settings.voters} live voters: thaiyyal-node start --join …")
+    texts.append(describe_shortage(now, settings.voters))
     return "; ".join(text for text in texts if text)
+
+
+def describe_shortage(now: ClusterObservation, voters: int, join_options: str = "") -> str:
+    """Say how to get enough live nodes for this number of voters, or return "" if there are enough."""
+    live = [seat for seat in now.seats if seat.alive or seat.id == now.leader_id]
+    short = voters - sum(map(is_eligible_voter, live))
+    if short <= 0:
+        return ""
+    drained = [seat.id for seat in live if seat.member and seat.may_vote and not is_eligible_voter(seat)]
+    join = f"thaiyyal-node start --join …{join_options}"
+    if len(drained) >= short:
+        return (
+            f"to reach {voters} live voters, stop draining {' and '.join(drained[:short])} (`thaiyyal-node "
+            f"cluster drain {drained[0]} --off`), or add {'a node' if short == 1 else f'{short} nodes'} (`{join}`)"
+        )
+    more = "one more node must" if short == 1 else f"{short} more nodes must"
+    return f"{more} join to reach {voters} live voters: {join}"
 
 
 def describe_candidate(

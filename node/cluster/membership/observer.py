@@ -225,6 +225,7 @@ class ClusterObserver:
             losses_survived=losses_survived,
             members=len(members),
             members_up=len(up),
+            members_draining=sum(member.draining for member in members),
             commit_index=status.commit_index,
             applied_index=status.applied_index,
             executions_live=stats["executions_live"],
@@ -270,7 +271,9 @@ class ClusterObserver:
                 rtt_s=rtts.get(member.id),
                 detail=outlook or _DETAILS[member_status],
             )
-            if keeps_vote and not is_needed and not running and view.vote == "voter":
+            if is_needed:
+                view = replace(view, needed_for_majority=True)
+            elif keeps_vote and not running and view.vote == "voter":
                 view = replace(view, drained=True)
             if member.draining and running and self._workers is not None:
                 view = replace(view, expected_empty=self._workers.empty_at(member.id, member.gone_by))
@@ -305,7 +308,9 @@ class ClusterObserver:
             return "unknown"
         if state not in ("alive", "suspect"):
             return "down"
-        return "up" if any(self._mesh.is_up(node_id, cls) for cls in TrafficClass) else "deaf"
+        if any(self._mesh.is_up(node_id, cls) for cls in TrafficClass):
+            return "up"
+        return "deaf" if state == "alive" else "down"
 
     def _member(
         self,
@@ -385,7 +390,7 @@ class ClusterObserver:
         if seen == "joining" or (
             not member.up
             and cluster_time - member.joined_at < JOINING_S
-            and self._gossip.state_of(member.id) not in ("dead", "left")
+            and self._gossip.state_of(member.id) not in ("suspect", "dead", "left")
         ):
             return "joining"
         return "deaf" if seen == "deaf" else "down"
@@ -410,7 +415,7 @@ _DETAILS: Final[dict[MemberStatus, str]] = {
 _DETAILS_WITHOUT_LEADER: Final[dict[MemberStatus, str]] = {
     "up": "",
     "deaf": "reachable by gossip (UDP), but it has no open peer connection (TCP)",
-    "down": "unreachable from this node: gossip has declared it dead",
+    "down": "unreachable from this node: it does not respond to gossip",
     "joining": "",
     "unknown": "no contact since this node started",
 }

@@ -15,6 +15,7 @@ from node.cluster.membership.autopilot import (
     ClusterObservation,
     VoterCandidate,
     decide,
+    describe_shortage,
     observe,
 )
 from node.cluster.membership.tolerance import describe_lasting_loss
@@ -88,12 +89,25 @@ def test_the_autopilot_never_takes_the_vote_of_a_node_that_drains_for_a_restart(
         assert decide(now, memory, at, settings).action is None
 
 
+def test_the_advice_is_to_stop_a_drain_that_has_cost_the_cluster_its_voters() -> None:
+    seats = (
+        VoterCandidate(id="a", vote="voter"),
+        VoterCandidate(id="b"),
+        VoterCandidate(id="c", draining=True),
+    )
+    advice = describe_shortage(ClusterObservation(leader_id="a", commit_index=1, seats=seats), 3)
+    assert "cluster drain c --off" in advice
+    assert "drain" not in describe_shortage(ClusterObservation(leader_id="a", commit_index=1, seats=seats), 5)
+
+
 async def test_a_voter_is_not_drained_while_the_majority_needs_it(upgraded: Rig) -> None:
     leader, drained, down = await roles(upgraded)
-    assert (await leader.control.drain(drained.name, on=True)).drained
+    view = await leader.control.drain(drained.name, on=True)
+    assert (view.drained, view.needed_for_majority) == (True, False)
+    assert (await leader.control.view()).members_draining == 1
     await down.stop()
     view = await view_of(leader, drained.name)
-    assert (view.drained, view.detail) == (False, transcribed())
+    assert (view.drained, view.needed_for_majority, view.detail) == (False, True, transcribed())
 
 
 async def test_each_way_to_lose_a_vote_needs_consent_and_changes_nothing_without_it(upgraded: Rig) -> None:

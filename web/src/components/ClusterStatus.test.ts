@@ -15,3 +15,7 @@ test("the light is green only if every member was checked and has no problem", (
   expect(healthOf(CLUSTER, [member(), member("warn")])[0]).toBe("waiting")
   expect(healthOf({ ...CLUSTER, members_up: 2 }, [member("warn", "fail")])[0]).toBe("failed")
 })
+
+test("the light is yellow while a node is draining", () => {
+  expect(healthOf({ ...CLUSTER, members_draining: 1 }, [member()])).toEqual(["waiting", "1 node draining"])
+})

@@ -96,6 +96,9 @@ class Member(Struct, frozen=True, kw_only=True):
     drained: Annotated[
         bool, Doc("Whether a draining node can be stopped: it has no tasks, and no majority needs it.")
     ]
+    needed_for_majority: Annotated[
+        bool, Doc("Whether stopping this draining voter now would leave a partition without a majority.")
+    ]
     expected_empty: Annotated[
         ExpectedRange,
         Doc("For a draining node, when its last task is expected to end. Null if a task has no estimate."),

@@ -36,6 +36,7 @@ from node.cluster.membership.autopilot import (
     VoterCandidate,
     describe_action,
     describe_candidate,
+    describe_shortage,
     failing_for,
     is_eligible_voter,
     is_new_learner,
@@ -455,16 +456,7 @@ class _Evaluation:
         return ""
 
     def _nodes_short(self) -> str:
-        short = self._configured_voters - sum(
-            is_eligible_voter(seat) and seat.alive for seat in self._now.seats
-        )
-        if short <= 0:
-            return ""
-        more = "one more node must" if short == 1 else f"{short} more nodes must"
-        return (
-            f"{more} join to reach {self._configured_voters} live voters: thaiyyal-node start --join … "
-            "--region NAME"
-        )
+        return describe_shortage(self._now, self._configured_voters, " --region NAME")
 
     def plans(self) -> tuple[str, ...]:
         """Describe the changes that are waiting for their delay to pass."""

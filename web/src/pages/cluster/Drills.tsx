@@ -4,8 +4,8 @@ import { useState } from "react"
 import { apiPath, post, send } from "../../api"
 import { duration, formatUtcTime, formatTime, ms, sentence, words } from "../../format"
 import { useNow } from "../../live"
-import { runWithToast, renderInlineCode, Dialog, Collapsible } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { renderInlineCode, Collapsible } from "../../components/basics"
+import { ActionButton, ConfirmDialog } from "../../components/Confirmation"
 import { IfPermitted } from "../../session"
 import type { Drill, Region, Regions } from "./types"
 
@@ -28,55 +28,43 @@ export function DrillDialog({
     return `Starting the outage drill in ${name}`
   }
   return (
-    <Dialog title={`Run an outage drill in ${name}`} onClose={onClose}>
-      <Form work={start} onDone={onClose}>
-        <p>
-          The drill simulates the loss of this region. Running writes finish, and then its nodes stop
-          responding.
-          {region.leads &&
-            " The leader is in this region, so the cluster will pause for a few seconds to elect a new one."}{" "}
-          The drill ends early if another region becomes unhealthy.
+    <ConfirmDialog
+      title={`Run an outage drill in ${name}`}
+      button="Start drill"
+      work={start}
+      onClose={onClose}
+    >
+      <p>
+        The drill simulates the loss of this region. Running writes finish, and then its nodes stop
+        responding.
+        {region.leads &&
+          " The leader is in this region, so the cluster will pause for a few seconds to elect a new one."}{" "}
+        The drill ends early if another region becomes unhealthy.
+      </p>
+      {view.answered_in === name && (
+        <p className="note wait">
+          The node that serves this page will also stop responding. To stop the drill early, open the console
+          of a node in another region.
         </p>
-        {view.answered_in === name && (
-          <p className="note wait">
-            The node that serves this page will also stop responding. To stop the drill early, open the
-            console of a node in another region.
-          </p>
-        )}
-        <div className="field">
-          <label htmlFor="for">Duration</label>
-          <select id="for" value={for_s} onChange={(event) => setFor(+event.target.value)}>
-            {LENGTHS_S.map((length) => (
-              <option key={length} value={length}>
-                {duration(length * 1000)}
-              </option>
-            ))}
-          </select>
-        </div>
-        <footer>
-          <button className="danger">Start drill</button>
-        </footer>
-      </Form>
-    </Dialog>
+      )}
+      <div className="field">
+        <label htmlFor="for">Duration</label>
+        <select id="for" value={for_s} onChange={(event) => setFor(+event.target.value)}>
+          {LENGTHS_S.map((length) => (
+            <option key={length} value={length}>
+              {duration(length * 1000)}
+            </option>
+          ))}
+        </select>
+      </div>
+    </ConfirmDialog>
   )
 }
 
 /** Shows the running drill. `isHere` is true if the node that serves the page is in the drill's region. */
-export function RunningDrill({
-  drill,
-  isHere,
-  onDone,
-}: {
-  drill: Drill
-  isHere: boolean
-  onDone: () => void
-}) {
+export function RunningDrill({ drill, isHere }: { drill: Drill; isHere: boolean }) {
   const now = useNow()
   const { region, phase, until } = drill
-  const end = () =>
-    void runWithToast("Stopping the drill", () => send("DELETE", apiPath("regions", region, "drill"))).then(
-      onDone,
-    )
   const left_ms = phase === "silent" && until ? ms(until) - now : 0
   return (
     <div className="note wait line drill">
@@ -89,7 +77,12 @@ export function RunningDrill({
       </span>
       {(phase === "preparing" || (phase === "silent" && !isHere)) && (
         <IfPermitted may="cluster:operate">
-          <button onClick={end}>Stop drill</button>
+          <ActionButton
+            done="Stopping the drill"
+            work={() => send("DELETE", apiPath("regions", region, "drill"))}
+          >
+            Stop drill
+          </ActionButton>
         </IfPermitted>
       )}
     </div>

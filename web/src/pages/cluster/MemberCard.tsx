@@ -1,47 +1,87 @@
 /** A card with one node's status and actions. */
 
-import { apiPath, post, send } from "../../api"
-import { withConsent, postWithConsent } from "../../consent"
 import type { MemberProblem } from "../../components/ClusterStatus"
 import { formatEtaRange, count, duration, formatTime, ms, sentence } from "../../format"
 import { useNow } from "../../live"
-import { runWithToast, renderInlineCode, Fact, Collapsible, StatusMark } from "../../components/basics"
-import { IfPermitted, usePermission } from "../../session"
-import type { Member } from "./types"
+import { renderInlineCode, Fact, Collapsible } from "../../components/basics"
+import { IfPermitted } from "../../session"
+import type { ClusterSummary } from "../../shell"
+import { MemberActions } from "./MemberActions"
+import type { Partition } from "./partitionText"
+import { type Member, nodeSentence, statusLabel } from "./types"
 
 const SOON_MS = 14 * 86400_000
 
 interface CardProps {
   member: Member
+  /** Undefined while there is no leader, without which no action works. */
+  cluster: ClusterSummary | undefined
+  partitions: Partition[]
   problems: MemberProblem[]
   servesPage: boolean
   /** Whether a drill has silenced the node's region. The node is not down, and returns automatically. */
   isSilent: boolean
-  onDone: () => void
 }
 
-export function MemberCard({ member, problems, servesPage, isSilent, onDone }: CardProps) {
+/** The node's name is its ID, as in the node's messages, the audit log and the CLI. */
+function CardHeader({ member, status }: { member: Member; status: string }) {
+  return (
+    <>
+      <header>
+        <h2 className="mono">{member.id}</h2>
+        <span className={`status is-${status}`}>
+          <i aria-hidden="true" />
+          {statusLabel(status)}
+        </span>
+      </header>
+      <p className="hint">{member.address}</p>
+    </>
+  )
+}
+
+/** A card for a node whose current state cannot be fetched. */
+export function LastKnownMemberCard({
+  member,
+  status,
+  servesPage,
+}: {
+  member: Member
+  status: string
+  servesPage: boolean
+}) {
+  return (
+    <article className={`card is-${status}`}>
+      <CardHeader member={member} status={status} />
+      {servesPage && (
+        <p className="line">
+          <span className="tag">serves this page</span>
+        </p>
+      )}
+    </article>
+  )
+}
+
+export function MemberCard({ member, cluster, partitions, problems, servesPage, isSilent }: CardProps) {
   const status = isSilent ? "silent" : member.status
   const now = useNow(60_000)
-  const canOperate = usePermission("cluster:operate")
-  const path = apiPath("cluster", "members", member.id)
-  const run = (done: string, work: () => Promise<unknown>) => void runWithToast(done, work).then(onDone)
-  const remove = () =>
-    withConsent({}, (consent) =>
-      send("DELETE", "reduce_fault_tolerance" in consent ? `${path}?reduce_fault_tolerance=1` : path),
-    )
-  const isGone = status === "down" || member.drained
+  const isLeader = member.vote === "leader" && !!cluster
+  const role = { none: "worker", leader: "voter" }[member.vote as string] ?? member.vote
+  const led = partitions.filter(({ name, leader_id }) => name !== "default" && leader_id === member.id)
   const expires = member.certificate_expires_at
   return (
     <article className={`card is-${status}`}>
-      <header>
-        <h2>{member.address}</h2>
-        <StatusMark status={status} />
-      </header>
+      <CardHeader member={member} status={status} />
       <p className="line">
-        <span className={`tag ${member.vote === "leader" ? "current" : ""}`}>
-          {member.vote === "none" ? "worker" : member.vote}
-        </span>
+        {isLeader ? (
+          <span className="tag current">{partitions.length > 1 ? "leader of default" : "leader"}</span>
+        ) : (
+          <span className="tag">{role}</span>
+        )}
+        {led.map(({ name }) => (
+          <span key={name} className="tag current">
+            leader of {name}
+          </span>
+        ))}
         {member.witness && (
           <span
             className="tag"
@@ -69,14 +109,19 @@ export function MemberCard({ member, problems, servesPage, isSilent, onDone }: C
         ))}
       </p>
       {!isSilent &&
+        status !== "down" &&
         problems.map(({ severity, text, what_to_do }) => (
           <p key={text} className={severity === "fail" ? "note bad" : "note wait"}>
-            {sentence(text)} {what_to_do}
+            {renderInlineCode(`${sentence(text)} ${what_to_do}`)}
           </p>
         ))}
-      {member.detail && !isSilent && <p className="hint">{member.detail}</p>}
+      {member.detail && !isSilent && (
+        <p className={member.needed_for_majority ? "note wait" : "hint"}>
+          {renderInlineCode(nodeSentence(member.detail))}
+        </p>
+      )}
       {member.slots > 0 && member.why_no_walls && (
-        <p className="hint">Sandbox unavailable: {member.why_no_walls}</p>
+        <p className="hint">Sandbox unavailable: {renderInlineCode(member.why_no_walls)}</p>
       )}
       <dl className="facts">
         {!member.witness && (
@@ -102,58 +147,10 @@ export function MemberCard({ member, problems, servesPage, isSilent, onDone }: C
         )}
       </dl>
       <Resources member={member} />
-      {canOperate && (
-        <footer className="line">
-          {member.vote === "voter" && member.status === "up" && !member.witness && (
-            <button
-              onClick={() =>
-                run("Leadership transferred", () => post("/v1/cluster/leadership", { to: member.id }))
-              }
-            >
-              Make leader
-            </button>
-          )}
-          {member.vote === "leader" && (
-            <button onClick={() => run("Leadership transferred", () => post("/v1/cluster/leadership"))}>
-              Transfer leadership
-            </button>
-          )}
-          {member.draining ? (
-            <button
-              onClick={() => run("Stopped draining the node", () => post(`${path}/drain`, { on: false }))}
-            >
-              Stop draining
-            </button>
-          ) : (
-            <button
-              onClick={() =>
-                run("Draining the node. It receives no new tasks.", () =>
-                  postWithConsent(`${path}/drain`, { on: true }),
-                )
-              }
-            >
-              Drain
-            </button>
-          )}
-          {!member.witness && (
-            <button
-              onClick={() =>
-                run(member.paused ? "Node resumed" : "Node paused. It receives no new tasks.", () =>
-                  post(`${path}/pause`, { on: !member.paused }),
-                )
-              }
-            >
-              {member.paused ? "Resume" : "Pause"}
-            </button>
-          )}
-          {isGone && (
-            <IfPermitted may="cluster:admin">
-              <button className="danger" onClick={() => run("Node removed", remove)}>
-                Remove node
-              </button>
-            </IfPermitted>
-          )}
-        </footer>
+      {cluster && (
+        <IfPermitted may="cluster:operate">
+          <MemberActions member={member} cluster={cluster} isDown={status === "down"} />
+        </IfPermitted>
       )}
     </article>
   )

@@ -1,9 +1,11 @@
 /** A diagram of the nodes around the leader, in which distance represents round-trip time. */
 
-import type { Member } from "./types"
+import { type Member, statusLabel } from "./types"
 
 const WIDTH = 340
 const HEIGHT = 190
+/** Keeps the names of nearby nodes clear of the labels in the middle. */
+const LABEL_X_MIN = 64
 const RINGS_MS = [1, 10, 100]
 
 /** Convert a round-trip time to a radius on a log scale, from 0.1 ms at the center to 200 ms at the edge. */
@@ -15,8 +17,7 @@ const distance = (rtt_ms: number) => {
 export function NodeMap({ members }: { members: Member[] }) {
   const leader = members.find(({ vote }) => vote === "leader")
   const others = members.filter((member) => member !== leader)
-  if (!others.length) return null
-  const isOneHost = new Set(members.map(({ address }) => address.replace(/:\d+$/, ""))).size === 1
+  if (!leader || !others.length) return null
   return (
     <svg
       className="map"
@@ -38,22 +39,26 @@ export function NodeMap({ members }: { members: Member[] }) {
         const [x, y] = [Math.cos(angle) * radius * 1.6, Math.sin(angle) * radius]
         return (
           <g key={member.id} className={`is-${member.status}`}>
-            <title>{`${member.address}: ${member.status}, ${member.rtt_ms?.toFixed(2) ?? "?"} ms`}</title>
+            <title>{`${member.id}: ${statusLabel(member.status)}, ${member.rtt_ms?.toFixed(2) ?? "?"} ms`}</title>
             <line x2={x} y2={y} strokeDasharray={member.status === "up" ? undefined : "3 4"} />
             <circle cx={x} cy={y} r={member.role === "voter" ? 6 : 4} />
             {others.length <= 20 && (
-              <text x={x} y={y + (y > 0 ? 17 : -10)} textAnchor="middle">
-                {isOneHost ? member.address.replace(/.*:/, ":") : member.address}{" "}
-                {member.rtt_ms !== null && `${member.rtt_ms.toFixed(1)} ms`}
+              <text
+                x={Math.sign(x) * Math.max(Math.abs(x), LABEL_X_MIN)}
+                y={y + (y > 0 ? 17 : -10)}
+                textAnchor="middle"
+              >
+                {member.id}
               </text>
             )}
           </g>
         )
       })}
-      <g className={leader ? "is-up" : "is-down"}>
+      <g className="is-up">
+        <title>{leader.id}</title>
         <circle r={9} />
         <text y={23} textAnchor="middle" className="strong">
-          {leader ? "leader" : "no leader"}
+          leader
         </text>
       </g>
     </svg>

@@ -3,6 +3,7 @@
 import { useState } from "react"
 import { apiPath, post } from "../../api"
 import { Dialog } from "../../components/basics"
+import { ConfirmDialog } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import type { Partition } from "./partitionText"
 
@@ -93,35 +94,36 @@ export function MoveTenantDialog({ tenant: given, partitions, onClose }: MovePro
     return `Moving ${tenant} to ${to}`
   }
   return (
-    <Dialog title={given ? `Move ${given}` : "Move a tenant"} onClose={onClose}>
-      <Form work={move} onDone={onClose}>
-        <p>The tenant keeps working while its data is copied. Its requests then wait during a short pause.</p>
-        {!given && (
-          <div className="field">
-            <label htmlFor="move-tenant">Tenant</label>
-            <input
-              id="move-tenant"
-              value={tenant}
-              onChange={(event) => setTenant(event.target.value.trim())}
-              required
-              maxLength={63}
-              autoComplete="off"
-            />
-          </div>
-        )}
+    <ConfirmDialog
+      title={given ? `Move ${given}` : "Move a tenant"}
+      button="Move"
+      isSafe
+      work={move}
+      onClose={onClose}
+    >
+      <p>The tenant keeps working while its data is copied. Its requests then wait during a short pause.</p>
+      {!given && (
         <div className="field">
-          <label htmlFor="move-target">Target partition</label>
-          <select id="move-target" value={to} onChange={(event) => setTo(event.target.value)} required>
-            <option value="">Choose…</option>
-            {partitions.map(({ name }) => (
-              <option key={name}>{name}</option>
-            ))}
-          </select>
+          <label htmlFor="move-tenant">Tenant</label>
+          <input
+            id="move-tenant"
+            value={tenant}
+            onChange={(event) => setTenant(event.target.value.trim())}
+            required
+            maxLength={63}
+            autoComplete="off"
+          />
         </div>
-        <footer>
-          <button className="primary">Move</button>
-        </footer>
-      </Form>
-    </Dialog>
+      )}
+      <div className="field">
+        <label htmlFor="move-target">Target partition</label>
+        <select id="move-target" value={to} onChange={(event) => setTo(event.target.value)} required>
+          <option value="">Choose…</option>
+          {partitions.map(({ name }) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+      </div>
+    </ConfirmDialog>
   )
 }

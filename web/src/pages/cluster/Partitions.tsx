@@ -2,10 +2,10 @@
 
 import { useState } from "react"
 import { apiPath, send } from "../../api"
-import { Dialog, ProblemNote, renderInlineCode, runWithToast } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { ProblemNote, renderInlineCode } from "../../components/basics"
+import { useClusterQuery } from "../../components/ClusterStatus"
+import { ActionButton } from "../../components/Confirmation"
 import { count, sentence } from "../../format"
-import { usePolling, useQuery } from "../../live"
 import { usePermission } from "../../session"
 import { CreatePartitionDialog, MoveTenantDialog } from "./PartitionDialogs"
 import { describeMove, describeVoters, isMoving, type Partition, type Tenant } from "./partitionText"
@@ -14,33 +14,19 @@ import { milliseconds } from "./types"
 const SURVIVES = { region: "a region", node: "a node", nothing: "nothing" }
 const TENANTS_SHOWN = 200
 
-type OpenDialog = { kind: "create" } | { kind: "move"; tenant: string } | { kind: "delete"; name: string }
+type OpenDialog = { kind: "create" } | { kind: "move"; tenant: string }
 
-export function Partitions({ regions }: { regions: string[] }) {
-  const partitionsQuery = useQuery<{ partitions: Partition[] }>("/v1/cluster/partitions", { live: false })
-  const partitions = partitionsQuery.data?.partitions ?? []
+export function Partitions({ partitions, regions }: { partitions: Partition[]; regions: string[] }) {
   const hasSeveral = partitions.length > 1
-  const tenantsQuery = useQuery<{ tenants: Tenant[]; cursor: string | null }>(
-    hasSeveral ? `/v1/tenants?limit=${TENANTS_SHOWN}` : null,
-    { live: false },
+  const hasLeader = !!partitions[0]?.leader_id // The partition `default` stores the list of tenants.
+  const tenantsQuery = useClusterQuery<{ tenants: Tenant[]; cursor: string | null }>(
+    hasSeveral && hasLeader ? `/v1/tenants?limit=${TENANTS_SHOWN}` : null,
+    { gap_ms: 1000, poll_ms: 2000 },
   )
   const tenants = tenantsQuery.data?.tenants ?? []
-  const reload = () => {
-    partitionsQuery.reload()
-    tenantsQuery.reload()
-  }
-  usePolling(partitionsQuery.reload, 2000, hasSeveral)
-  usePolling(tenantsQuery.reload, 2000, hasSeveral)
-  const isAdmin = usePermission("cluster:admin")
+  const isAdmin = usePermission("cluster:admin") && hasLeader
   const [dialog, setDialog] = useState<OpenDialog>()
-  const close = () => {
-    setDialog(undefined)
-    reload()
-  }
-  const cancelMove = (tenant: string) =>
-    void runWithToast(`Abandoning the move of ${tenant}`, () =>
-      send("DELETE", apiPath("tenants", tenant, "move")),
-    ).then(reload)
+  const close = () => setDialog(undefined)
   if (!partitions.length) return null
   return (
     <section className="region" aria-label="Partitions">
@@ -55,12 +41,9 @@ export function Partitions({ regions }: { regions: string[] }) {
           </span>
         )}
       </header>
-      <ProblemNote problem={partitionsQuery.error ?? tenantsQuery.error} />
+      <ProblemNote problem={tenantsQuery.error} />
       {hasSeveral ? (
-        <PartitionTable
-          partitions={partitions}
-          onDelete={isAdmin ? (name) => setDialog({ kind: "delete", name }) : undefined}
-        />
+        <PartitionTable partitions={partitions} isAdmin={isAdmin} />
       ) : (
         <p className="hint">
           All tenants share one leader. Create a partition to give some of them their own leader, or to keep
@@ -92,7 +75,23 @@ export function Partitions({ regions }: { regions: string[] }) {
                         </button>
                       ) : (
                         each.partition !== each.move?.target && (
-                          <button onClick={() => cancelMove(each.tenant)}>Cancel move</button>
+                          <ActionButton
+                            done={`Abandoning the move of ${each.tenant}`}
+                            work={() => send("DELETE", apiPath("tenants", each.tenant, "move"))}
+                            confirm={{
+                              title: `Cancel the move of ${each.tenant}?`,
+                              button: "Cancel move",
+                              dismiss: "Keep moving",
+                              children: (
+                                <p>
+                                  The tenant stays in {each.partition}. The data that was copied to{" "}
+                                  {each.move?.target} is deleted.
+                                </p>
+                              ),
+                            }}
+                          >
+                            Cancel move…
+                          </ActionButton>
                         )
                       )}
                     </td>
@@ -114,18 +113,11 @@ export function Partitions({ regions }: { regions: string[] }) {
       {dialog?.kind === "move" && (
         <MoveTenantDialog tenant={dialog.tenant} partitions={partitions} onClose={close} />
       )}
-      {dialog?.kind === "delete" && <DeleteDialog name={dialog.name} onClose={close} />}
     </section>
   )
 }
 
-function PartitionTable({
-  partitions,
-  onDelete,
-}: {
-  partitions: Partition[]
-  onDelete?: (name: string) => void
-}) {
+function PartitionTable({ partitions, isAdmin }: { partitions: Partition[]; isAdmin: boolean }) {
   const warnings = partitions.flatMap(({ problem, within, as_requested, does_not_survive }) =>
     problem
       ? [sentence(problem)]
@@ -147,25 +139,26 @@ function PartitionTable({
               <th>Commit latency</th>
               <th>Tenants</th>
               <th>Active executions</th>
-              {onDelete && <th>Actions</th>}
+              {isAdmin && <th>Actions</th>}
             </tr>
           </thead>
           <tbody>
             {partitions.map((each) => (
               <tr key={each.name}>
                 <th scope="row">{each.name}</th>
-                <td title={each.leader_id ?? undefined}>{each.leader_region ?? each.leader_id ?? "?"}</td>
+                <td>
+                  {each.leader_id ? <span className="mono">{each.leader_id}</span> : "no response"}
+                  {each.leader_region && ` in ${each.leader_region}`}
+                </td>
                 <td>{describeVoters(each)}</td>
                 <td>{each.survives ? SURVIVES[each.survives] : "?"}</td>
                 <td>{each.within.join(", ") || "–"}</td>
                 <td>{each.commit_ms === null ? "?" : milliseconds(each.commit_ms)}</td>
                 <td>{each.tenants === null ? "?" : count(each.tenants)}</td>
                 <td>{each.executions_live === null ? "?" : count(each.executions_live)}</td>
-                {onDelete && (
+                {isAdmin && (
                   <td>
-                    {each.name !== "default" && each.tenants === 0 && (
-                      <button onClick={() => onDelete(each.name)}>Delete…</button>
-                    )}
+                    {each.name !== "default" && each.tenants === 0 && <DeleteButton name={each.name} />}
                   </td>
                 )}
               </tr>
@@ -182,22 +175,21 @@ function PartitionTable({
   )
 }
 
-function DeleteDialog({ name, onClose }: { name: string; onClose: () => void }) {
-  const remove = async () => {
-    await send("DELETE", apiPath("cluster", "partitions", name))
-    return `Deleted the partition ${name}`
-  }
-  return (
-    <Dialog title={`Delete the partition ${name}`} onClose={onClose}>
-      <Form work={remove} onDone={onClose}>
+const DeleteButton = ({ name }: { name: string }) => (
+  <ActionButton
+    done={`Deleted the partition ${name}`}
+    work={() => send("DELETE", apiPath("cluster", "partitions", name))}
+    confirm={{
+      title: `Delete the partition ${name}?`,
+      button: "Delete",
+      children: (
         <p>
           Every node deletes the partition's files, including the records of its audit log that are not
-          archived.
+          archived. You cannot undo this.
         </p>
-        <footer>
-          <button className="primary">Delete</button>
-        </footer>
-      </Form>
-    </Dialog>
-  )
-}
+      ),
+    }}
+  >
+    Delete…
+  </ActionButton>
+)

@@ -3,10 +3,10 @@
 import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../api"
 import { count, sentence } from "../../format"
-import { runWithToast, renderInlineCode, Dialog, StatusMark } from "../../components/basics"
-import { Form } from "../../components/Form"
+import { renderInlineCode, StatusMark } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { IfPermitted } from "../../session"
-import { DrillDialog, RunningDrill } from "./Drills"
+import { DrillDialog } from "./Drills"
 import { milliseconds, type Region, regionName, type Regions, runningDrill } from "./types"
 
 const formatUpCount = (up: number | null, all: number | null) =>
@@ -25,10 +25,9 @@ function roundTrip(from: Region, other: Region) {
 
 const rate = (per_s: number) => count(per_s < 10 ? +per_s.toFixed(1) : Math.round(per_s))
 
-export function RegionTable({ view, onDone }: { view: Regions; onDone: () => void }) {
+export function RegionTable({ view }: { view: Regions }) {
   const { regions, survives_any_loss: survives } = view
   const others = regions.length > 1 ? regions : []
-  const drill = runningDrill(view)
   return (
     <section className="regions" aria-label="Regions">
       <p className={`survival status is-${survives ? "up" : survives === null ? "down" : "suspect"}`}>
@@ -48,7 +47,6 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
           Planned: {renderInlineCode(text)}
         </p>
       ))}
-      {drill && <RunningDrill drill={drill} isHere={view.answered_in === drill.region} onDone={onDone} />}
       <div className="across" tabIndex={0} role="group" aria-label="Regions and round-trip times">
         <table className="plain">
           <thead>
@@ -88,23 +86,15 @@ export function RegionTable({ view, onDone }: { view: Regions; onDone: () => voi
 interface RegionSectionProps {
   name: string
   view: Regions
-  onDone: () => void
   /** The cards of the region's nodes. */
   children: ReactNode
 }
 
-export function RegionSection({ name, view, onDone, children }: RegionSectionProps) {
-  const [dialog, setDialog] = useState<"drain" | "drill">()
+export function RegionSection({ name, view, children }: RegionSectionProps) {
+  const [isDrilling, setDrilling] = useState(false)
   const region = view.regions.find((each) => each.name === name)
   const drain = region?.drain
-  const undrain = () =>
-    void runWithToast(`Stopped draining ${name}`, () =>
-      post(apiPath("regions", name, "drain"), { on: false }),
-    ).then(onDone)
-  const close = () => {
-    setDialog(undefined)
-    onDone()
-  }
+  const setDrain = (on: boolean) => post(apiPath("regions", name, "drain"), { on })
   return (
     <section className="region" aria-label={`Region ${regionName(name)}`}>
       <header className="line">
@@ -121,14 +111,34 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
           <span className="line doings">
             <IfPermitted may="cluster:operate">
               {drain ? (
-                <button onClick={undrain}>Stop draining</button>
+                <ActionButton key="undrain" done={`Stopped draining ${name}`} work={() => setDrain(false)}>
+                  Stop draining
+                </ActionButton>
               ) : (
-                <button onClick={() => setDialog("drain")}>Drain region…</button>
+                <ActionButton
+                  key="drain"
+                  done={`Draining ${name}`}
+                  work={() => setDrain(true)}
+                  confirm={{
+                    title: `Drain ${name}`,
+                    button: "Drain",
+                    isSafe: true,
+                    children: (
+                      <p>
+                        {region?.leads && "The leader moves to another region. "}
+                        Running tasks in {name} finish, and new tasks go to other regions. Steps that can run
+                        only in this region wait until you stop draining it.
+                      </p>
+                    ),
+                  }}
+                >
+                  Drain region…
+                </ActionButton>
               )}
             </IfPermitted>
             {!runningDrill(view) && (
               <IfPermitted may="cluster:admin">
-                <button onClick={() => setDialog("drill")}>Run outage drill…</button>
+                <button onClick={() => setDrilling(true)}>Run outage drill…</button>
               </IfPermitted>
             )}
           </span>
@@ -143,29 +153,7 @@ export function RegionSection({ name, view, onDone, children }: RegionSectionPro
         </p>
       )}
       {children}
-      {region && dialog === "drain" && <DrainDialog region={region} onClose={close} />}
-      {region && dialog === "drill" && <DrillDialog region={region} view={view} onClose={close} />}
+      {region && isDrilling && <DrillDialog region={region} view={view} onClose={() => setDrilling(false)} />}
     </section>
-  )
-}
-
-function DrainDialog({ region: { name, leads }, onClose }: { region: Region; onClose: () => void }) {
-  const drain = async () => {
-    await post(apiPath("regions", name, "drain"), { on: true })
-    return `Draining ${name}`
-  }
-  return (
-    <Dialog title={`Drain ${name}`} onClose={onClose}>
-      <Form work={drain} onDone={onClose}>
-        <p>
-          {leads && "The leader moves to another region. "}
-          Running tasks in {name} finish, and new tasks go to other regions. Steps that can run only in this
-          region wait until you stop draining it.
-        </p>
-        <footer>
-          <button className="primary">Drain</button>
-        </footer>
-      </Form>
-    </Dialog>
   )
 }

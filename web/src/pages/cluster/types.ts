@@ -1,6 +1,7 @@
 /** API types and formatting helpers for cluster members and regions. */
 
 import type { EtaRange } from "../../api"
+import { sentence } from "../../format"
 
 export interface Member {
   id: string
@@ -12,6 +13,7 @@ export interface Member {
   gossip: string
   draining: boolean
   drained: boolean
+  needed_for_majority: boolean
   expected_empty?: EtaRange | null
   version: string
   slots: number
@@ -91,6 +93,17 @@ export interface Regions {
   drills: Drill[]
   answered_in: string
 }
+
+const STATUS_LABELS = new Map([
+  ["deaf", "not responding"],
+  ["silent", "isolated by a drill"],
+])
+
+export const statusLabel = (status: string) => STATUS_LABELS.get(status) ?? status
+
+/** Make a sentence of a message, which may start with a node ID or end with a shortened command. */
+export const nodeSentence = (text: string) =>
+  sentence(text.replace(/^(?=[0-9a-f]{16}\b)/, "node ")).replace(/…\.$/, "…")
 
 export const regionName = (name: string) => name || "no region"
 
