@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import click
 
+from cli.approvals.change_request_output import escape_invisible
 from cli.common.node_calls import call_node
 from cli.common.options import cursor_option, json_option, node_option
 from cli.common.read_options import why_option
-from cli.ui.output import age_text, escape_invisible, note, print_json, print_table
+from cli.ui.output import age_text, note, print_json, print_table
 from cli.ui.paging import note_next_page
 
 
