@@ -3,7 +3,7 @@
 import { ChartColumn, History, Pencil, Play, Rocket, Trash2, Zap } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { apiPath, type ExecutionSummary, type Workflow } from "../../api"
-import { ago, duration, ms } from "../../format"
+import { ago, brief, duration, ms } from "../../format"
 import { functionStepOf } from "../../code/source"
 import { SourceView } from "../../code/SourceView"
 import { Changes } from "../../components/diff/Changes"
@@ -373,6 +373,7 @@ function RecentExecutions({ id }: { id: string }) {
           <li key={one.id}>
             <StatusMark status={one.status} />
             <ExecutionId id={one.id} href={href(["executions", one.id])} />
+            {one.business_key && <span title="Business key">{brief(one.business_key, 30)}</span>}
             <small>{ago(one.created_at, now)}</small>
           </li>
         ))}
