@@ -108,7 +108,7 @@ def test_a_fork_without_a_preview_asks_before_it_repeats_a_write(
     consent = editor.get_by_role("dialog", name="Confirm this action")
     expect(consent).to_contain_text("may take effect twice: pay")
     editor.keyboard.press("Enter")  # A repeated key press must not give consent.
-    expect(editor.get_by_role("alert")).to_contain_text("Nothing was changed")
+    expect(editor.get_by_role("alert").last).to_contain_text("Nothing was changed")
     assert len(bank.attempts) == 1
     press(editor, "Fork")
     press(consent, "Continue anyway")

@@ -193,7 +193,7 @@ def test_a_code_workflow_is_forked_from_a_call_with_a_true_preview(
         page.keyboard.press("Escape")
         press(page, button)
         expect(start.locator(":checked")).to_contain_text(selected)
-        expect(start.locator("option")).to_contain_text(["The start", "http[0]", "http[1]", "Event"])
+        expect(start.locator("option")).to_contain_text(["Event", "The start", "http[0]", "http[1]"])
         expect(preview).to_contain_text(re.compile(r"Steps to run: 2http\[1\].*http may run"))
     press(page, "Override a result")
     page.get_by_role("dialog").get_by_label("Step", exact=True).fill("http[1]")

@@ -92,7 +92,7 @@ def test_only_show_writes_audit_records_and_no_mask_is_sent_back(page, admin):
     press(page, "Fork…")
     page.get_by_role("textbox", name="Inputs").fill('{"email": "b@example.org", "to": "[payment]"}')
     press(page, "Fork")
-    expect(page.get_by_role("alert")).to_contain_text("these values are masked: to [payment]")
+    expect(page.get_by_role("alert").last).to_contain_text("these values are masked: to [payment]")
     press(page, "Close")
     assert reads_of(admin, started) == []
 

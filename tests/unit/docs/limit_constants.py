@@ -492,6 +492,11 @@ _DESCRIPTIONS: Final[Mapping[str, Mapping[str, Mapping[str, str]]]] = {
         "node.features.debugging.recordings.state_at_event": {
             "ROUNDS_MAX": "Loop iterations listed for one event; `rounds_total` counts all"
         },
+        "node.features.debugging.recordings.iteration_results": {
+            "iteration_results_max": "Results of loop iterations listed with `iterations=true`, and compared in the "
+            "console",
+            "iteration_results_bytes_max": "Size of those results, without large values; `total` counts all",
+        },
         "node.features.debugging.recordings.step_values": {
             "INPUT_VALUES_MAX": "Input values listed for one step"
         },

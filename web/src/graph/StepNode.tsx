@@ -84,8 +84,6 @@ export interface StepData extends StepRunDisplay, Record<string, unknown> {
 
 export type StepNodeType = Node<StepData, "step">
 
-const PORT_FONT_SIZE = 11 // the size that `labelWidthOf` assumes
-
 const ICONS: [RegExp, LucideIcon][] = [
   [/\./, Plug], // a step type from a package
   [/^http/, Globe],
@@ -210,10 +208,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           style={{ top: portPosition(port, ports).y - 1 }} // minus the border
         >
           {portName(port, ports) && (
-            <span
-              className="port"
-              style={{ maxWidth: `${labelWidthOf(portName(port, ports)) / PORT_FONT_SIZE}em` }}
-            >
+            <span className="port" style={{ maxWidth: labelWidthOf(portName(port, ports)) }}>
               {portName(port, ports)}
             </span>
           )}

@@ -108,7 +108,8 @@ def test_the_results_of_iterations_are_masked(cluster):
     admin = Person(cluster.nodes["w0"])
     each, greet = step("each", "for_each", items=[1]), step("greet", "expression", expression="inputs.iban")
     admin.register("ibans", flow(each, greet, edges="each.item>greet", inputs={"iban": {"class": "payment"}}))
-    found = admin.get(f"/v1/executions/{admin.run('ibans', {'iban': IBAN})['id']}/at/last?iterations=true")
+    id = admin.run("ibans", {"iban": IBAN})["id"]
+    found = viewer_of(cluster, admin).get(f"/v1/executions/{id}/at/last?iterations=true")
     assert [each["result"] for each in found["iterations"]["results"]] == ["[payment]"]
 
 

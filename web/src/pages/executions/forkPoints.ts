@@ -36,6 +36,13 @@ export function forkPointsOf(context: ForkContext, failedStep: string | null | u
     points.set(keyFor(id, at), { label, hint, start: { from_step: id, path: at?.length ? at : undefined } })
   const functionStep = functionStepOf(definition)
   const preferred = [keyFor(step, path), keyFor(step)]
+  if (event)
+    points.set("event", {
+      label:
+        `Event ${event.seq}: ${words(event.type)} ${event.step ? keyOf(event.step, event.path) : ""}`.trim(),
+      hint: "The fork reuses the results that existed at this event. To choose another event, move the slider.",
+      start: { at: event.seq },
+    })
   if (functionStep) {
     add("The start of the function", "The function starts again, and reuses no results.", functionStep.id)
     const hint = "The function makes this call again, and continues from there."
@@ -55,15 +62,11 @@ export function forkPointsOf(context: ForkContext, failedStep: string | null | u
     const targets = new Set(definition?.edges?.map(({ target }) => target))
     preferred.push(keyFor(failedStep), keyFor(steps.find((id) => !targets.has(id))))
   }
-  if (event)
-    points.set("event", {
-      label:
-        `Event ${event.seq}: ${words(event.type)} ${event.step ? keyOf(event.step, event.path) : ""}`.trim(),
-      hint: "The fork reuses the results that existed at this event. To choose another event, move the slider.",
-      start: { at: event.seq },
-    })
-  const initial = [...(prefersEvent ? ["event"] : []), ...preferred, ...points.keys()].find((key) =>
-    points.has(key),
-  )
+  const initial = [
+    ...(prefersEvent ? ["event"] : []),
+    ...preferred,
+    keyFor(functionStep?.id),
+    ...points.keys(),
+  ].find((key) => points.has(key))
   return { points, initial: initial ?? "" }
 }
