@@ -161,7 +161,7 @@ def test_a_tenant_user_sees_only_the_cost_and_forecast_of_that_tenant(
         with page.expect_response("**/v1/cost/budgets?*") as answered:
             page.get_by_role("tab", name="Budgets").click()
         [budget] = answered.value.json()["items"]
-        expect(fact(page, "Used up")).to_have_text([budget["forecast"]["used_up_at"][:10]])
+        expect(fact(page, "Used up")).to_have_text([f"{budget['forecast']['used_up_at'][:10]} (UTC)"])
         expect(page.get_by_role("tabpanel").get_by_role("button")).to_have_count(0)
         page.get_by_role("tab", name="Rightsizing").click()
         expect(page.get_by_text("No recommendations yet")).to_be_visible()

@@ -15,15 +15,7 @@ const emptyMessage = ({ problem }: Preview) =>
       ? "Fix the highlighted field to see the next runs."
       : renderInlineCode(problem.message)
 
-export function NextTimes({
-  preview,
-  isOld,
-  zone,
-}: {
-  preview: Preview | undefined
-  isOld: boolean
-  zone: string
-}) {
+export function NextTimes({ preview, isOld }: { preview: Preview | undefined; isOld: boolean }) {
   const times = preview?.times ?? []
   const later = times.slice(TIMES_SHOWN)
   const notable = later.filter(
@@ -31,7 +23,7 @@ export function NextTimes({
   )
   const item = (due: ScheduledTime) => (
     <li key={due.time}>
-      <TriggerTime time={due.time} zone={zone} />
+      <TriggerTime time={due.time} zone={preview?.zone} />
       {[due.closed && `Skipped: ${due.closed}`, due.moved && `Moved ${due.moved}`, due.note]
         .filter(Boolean)
         .map((note) => (

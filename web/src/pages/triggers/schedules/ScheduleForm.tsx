@@ -4,7 +4,6 @@ import { X } from "lucide-react"
 import { type ReactNode, useId, useMemo, useState } from "react"
 import { apiPath, type Problem, send } from "../../../api"
 import { renderInlineCode } from "../../../components/basics"
-import { zoneOf } from "./types"
 import { CollapsibleFields } from "../../../components/fields/CollapsibleFields"
 import { SelectField, TextField } from "../../../components/fields/SimpleFields"
 import { Form } from "../../../components/Form"
@@ -174,7 +173,7 @@ export function ScheduleForm(props: TriggerFormProps) {
               />
             </aside>
           ) : (
-            hasTimes && <NextTimes preview={preview} isOld={isOld} zone={zoneOf({ definition })} />
+            hasTimes && <NextTimes preview={preview} isOld={isOld} />
           )}
           <div className="fields">
             {hasTimes && (

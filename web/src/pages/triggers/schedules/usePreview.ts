@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "react"
 import { type Json, post, type Problem } from "../../../api"
-import type { ScheduleDefinition, ScheduledTime } from "./types"
+import { type ScheduleDefinition, type ScheduledTime, zoneOf } from "./types"
 
 const DEBOUNCE_MS = 350
 const RETRY_MS = 2000
@@ -12,6 +12,7 @@ const PREVIEW_COUNT = 100
 export interface Preview {
   times: ScheduledTime[]
   words: string
+  zone: string
   problem?: Problem
   /** The serialized input of this preview. An outdated preview stays visible until the next one arrives. */
   of: string
@@ -35,7 +36,7 @@ export function usePreview(definition: ScheduleDefinition): { preview: Preview |
     let isCurrent = true
     let timer = setTimeout(async () => {
       const request = buildRequest(JSON.parse(text))
-      let found: Preview = { times: [], words: "", of: text }
+      let found: Preview = { times: [], words: "", zone: zoneOf({ definition }), of: text }
       try {
         if (request) {
           const response = await post<{ items: ScheduledTime[]; in_words?: string }>(
