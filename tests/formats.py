@@ -68,7 +68,7 @@ from node.features.analytics import step as reporting
 from node.features.analytics.slos import queries as goals
 from node.features.analytics.slos.analytics_queries import SloCountResult
 from node.features.analytics.slos.status import OverdueCounts
-from node.features.approvals.change_requests import pending_approvals
+from node.features.approvals.change_requests import involved_approvals, pending_approvals
 from node.features.approvals.change_requests import views as requests
 from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.audit.log import queries as audit_log
@@ -340,7 +340,14 @@ FAMILIES: Final[dict[str, Family]] = {
         (), (vault_rows.VaultRowsResponse, vault_rows.VaultPutRequest, vault_rows.VaultDeleteRequest)
     ),
     "questions": Family((), (ASKED["engine.question"], approvals.ApprovalRequestView)),
-    "decisions": Family((), (pending_approvals.PendingApprovalView, requests.ChangeRequestView)),
+    "decisions": Family(
+        (),
+        (
+            pending_approvals.PendingApprovalView,
+            requests.ChangeRequestView,
+            involved_approvals.InvolvedApprovals,
+        ),
+    ),
     "triggers": Family(
         (),
         (

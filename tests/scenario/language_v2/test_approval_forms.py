@@ -127,8 +127,8 @@ async def test_an_invalid_form_value_is_rejected_with_its_field_name_and_the_ste
 ) -> None:
     async with level2() as it:
         id = await waiting(it, approval_workflow(first=is_early, form=FORM), "go" if is_early else NAME)
-        assert await decision_errors(it, id, NO) == {"comment": transcribed("rejected")}
-        assert await decision_errors(it, id, {**NO, "comment": " "}) == {"comment": transcribed("rejected")}
+        assert await decision_errors(it, id, NO) == {"comment": transcribed("reject")}
+        assert await decision_errors(it, id, {**NO, "comment": " "}) == {"comment": transcribed("reject")}
         assert await decision_errors(it, id, {**YES, "limit": "9"}) == {
             "limit": transcribed("number", "string")
         }

@@ -191,7 +191,7 @@ access identity show, access keys list, access quotas list, access rules plan, a
 access whoami, access why, analytics anomalies, analytics compare, analytics dashboards list,
 analytics dashboards show, analytics export, analytics logs list, analytics paths, analytics queries list,
 analytics queries show, analytics slos list, analytics slos show, analytics sql, analytics status, analytics sync,
-analytics tables, analytics time, analytics workflows, approvals break-glass, approvals list, approvals show,
+analytics tables, analytics time, analytics workflows, approvals break-glass, approvals history, approvals list, approvals show,
 approvals wait, approvals withdraw, audit compliance checks, audit compliance report, audit export, audit list,
 audit prove, audit status, audit streams list, audit streams show, cluster autoscale, cluster backup,
 cluster breakers list, cluster certificates list, cluster encryption status, cluster members, cluster queues list,

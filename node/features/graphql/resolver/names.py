@@ -200,6 +200,7 @@ ARGUMENTS: Final = {("putValue", "key"): "idempotencyKey"}
 """Argument names for body properties that clash with a path parameter."""
 
 ENUMS: Final = {
+    ("Question", "status"): "QuestionStatus",
     ("Execution", "status"): "ExecutionStatus",
     ("ApiToken", "role"): "Role",
     ("WhoAmI", "permissions"): "Permission",
