@@ -88,6 +88,7 @@ from node.features.triggers.webhooks.api import get_webhook as get_webhook
 from node.features.triggers.webhooks.api import list_deliveries as list_deliveries
 from node.features.triggers.webhooks.api import list_webhooks as list_webhooks
 from node.features.triggers.webhooks.api import listen_for_test_call as listen_for_test_call
+from node.features.triggers.webhooks.api import preview_inputs as preview_inputs
 from node.features.triggers.webhooks.api import put_webhook as put_webhook
 from node.features.triggers.webhooks.api import resend_delivery as resend_delivery
 from node.features.triggers.webhooks.settings import with_default_secret

@@ -22,7 +22,7 @@ from node.features.triggers.deliveries.redaction import redact_request
 from node.language import codec
 from node.language.definition import InputSpec, ValidationIssue
 from node.language.input_names import REQUEST_INPUT, misspelled_inputs
-from node.language.inputs import describe_mismatch, in_declared_format, kind_of
+from node.language.inputs import declared_inputs_of, describe_mismatch, in_declared_format, kind_of
 from node.language.messages import WorkflowClassification
 from node.language.spelling import ANY_ENDING
 from node.language.steps.json_text import decode_whole
@@ -69,6 +69,12 @@ class MappedInputs(Struct, frozen=True):
 def type_of(spec: InputSpec) -> str:
     """Return the type that text from a form is converted to. Without a declared type, the default value decides."""
     return spec.type or ("any" if spec.default is None else kind_of(spec.default))
+
+
+def inputs_declared_by(payloads: Sequence[bytes]) -> DeclaredInputs:
+    """Return the inputs that these workflow definitions declare, without their data classes."""
+    types = {name: type_of(spec) for each in payloads for name, spec in declared_inputs_of(each).items()}
+    return DeclaredInputs(types, reads_request=any(map(reads_request, payloads)))
 
 
 @lru_cache(256)

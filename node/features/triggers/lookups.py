@@ -6,19 +6,19 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from msgspec import json as msgspec_json
+from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
 from node.coordinator.interface.state import State, StoredDefinition
 from node.feature_levels import LEVEL_0_24
 from node.features.triggers.definition import ScheduleDefinition, definition_of
-from node.features.triggers.input_mapping import DeclaredInputs, reads_request, type_of
+from node.features.triggers.input_mapping import DeclaredInputs, inputs_declared_by
 from node.features.triggers.planner import Timetable
 from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar
 from node.features.triggers.recurrence.clock_changes import TZDATA_VERSION
 from node.features.triggers.recurrence.rules import RecurrenceRule
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.rows import CALENDARS, Key, Schedule, decode_log_entry, log_owner_of
-from node.language.inputs import declared_inputs_of
 from node.language.messages import ControlPlan
 from node.tenants import key_of
 from node.values.classified_format import merge_classes
@@ -77,11 +77,10 @@ def declared_inputs(state: State, tenant: str, definition: bytes) -> DeclaredInp
     found = [
         classified_data(state).classification_of(state, tenant, body.workflow, each.plan) for each in stored
     ]
-    return DeclaredInputs(
-        {name: type_of(spec) for each in stored for name, spec in declared_inputs_of(each.payload).items()},
-        merge_classes(*[classes for each in found if each for classes in each.inputs.values()]),
-        classes_in(*found),
-        any(reads_request(each.payload) for each in stored),
+    return replace(
+        inputs_declared_by([each.payload for each in stored]),
+        input_classes=merge_classes(*[classes for each in found if each for classes in each.inputs.values()]),
+        all_classes=classes_in(*found),
     )
 
 

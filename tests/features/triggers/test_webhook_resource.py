@@ -489,7 +489,7 @@ def test_a_rejected_delivery_is_listed_and_can_be_sent_again_once_for_each_key(c
 # ---- test calls --------------------------------------------------------------------------------------------
 
 
-def test_a_test_url_captures_one_request_and_starts_nothing(cluster: Cluster) -> None:
+def test_a_test_url_captures_the_latest_request_and_starts_nothing(cluster: Cluster) -> None:
     to = webhook(cluster, inputs={"order": "{{ request.body.id }}"})
     for body, inputs in (({}, ["request"]), ({"webhook": to.name}, ["order", "request"])):
         listener = admin_json(cluster, "POST", "/v1/webhook-tests", body)
@@ -498,8 +498,43 @@ def test_a_test_url_captures_one_request_and_starts_nothing(cluster: Cluster) ->
         assert admin_json(cluster, "GET", path)["request"] is None
         assert [call(url, {"id": id}, {"Authorization": "x"}, "PUT").status for id in (1, 2)] == [200, 200]
         captured = admin_json(cluster, "GET", path)
-        assert (captured["request"]["body"], sorted(captured["inputs"])) == ({"id": 1}, inputs)
+        assert (captured["request"]["body"], sorted(captured["inputs"])) == ({"id": 2}, inputs)
         assert "authorization" not in captured["request"]["headers"]
     assert call(url[:-1] + "x", {}).status == 404
     assert call(url, b" " * 300_000).status == 413
     assert deliveries(cluster, to) == []
+
+
+def test_a_draft_gets_the_inputs_and_errors_of_a_live_delivery(cluster: Cluster) -> None:
+    draft = {"language": 2, "inputs": {"count": {"type": "number"}}, "nodes": [{"id": "s0", **ECHO}]}
+    id = workflow(cluster, ECHO, inputs=draft["inputs"])
+    form = {"Content-Type": "application/x-www-form-urlencoded", "X-Key": "letmein-letmein"}
+    listener = admin_json(cluster, "POST", "/v1/webhook-tests", {})
+    call(follower(cluster).address + listener["url"], b"count=2&other=7", form)
+    request = admin_json(cluster, "GET", f"/v1/webhook-tests/{listener['id']}")["request"]
+
+    def preview(**changes: Any) -> Response:
+        body = {"request": request, "workflow": draft} | changes
+        return admin_request(cluster, "POST", "/v1/webhook-tests:inputs", body)
+
+    plain = webhook(cluster, workflow=id)
+    assert preview().json()["inputs"] == inputs_of(cluster, call(plain.url, b"count=2&other=7", form))
+    assert preview().json()["inputs"]["count"] == 2
+    signed = {"signature": {"header": "X-Key"}, "secret": "letmein-letmein"}
+    mapped = webhook(cluster, workflow=id, inputs={"count": "{{ number(request.body.other) }}"}, **signed)
+    inputs = preview(webhook=mapped.name).json()["inputs"]
+    assert inputs == inputs_of(cluster, call(mapped.url, b"count=2&other=7", form))
+    assert inputs["count"] == 7
+
+    refused, live = preview(request=request | {"body": {"count": "x"}}), call(plain.url, b"count=x", form)
+    assert (refused.status, refused.json()["detail"]) == (422, live.json()["detail"])
+    assert preview(webhook="absent").status == 404
+    for odd in (
+        {"inputs": 1},
+        {"language": 2, "types": 1, "inputs": []},
+        {"language": 2, "types": {"A": 1}},
+        [],
+    ):
+        assert preview(workflow=odd).status < 500
+    for odd in ({"$payload": "x"}, {"count": {"$bytes": "!"}}, [None], 10**400):
+        assert preview(request={"body": odd}, webhook=mapped.name).status < 500

@@ -229,6 +229,7 @@ def body_of(route: Route, about: WorkflowResources) -> Any:
         "originalSave": {"id": about.name, "name": about.name, "data": workflow},
         "putSchedule": {"workflow": about.name, "when": {"cron": "0 3 1 1 *"}},
         "putWebhook": {"workflow": about.name},
+        "previewWebhookInputs": {"request": {}, "workflow": workflow, "webhook": about.name},
         "previewSchedule": {"when": {"cron": "0 3 1 1 *"}},
         "startBackfill": {"from": "2019-01-01", "to": "2020-01-01", "dry_run": True},
         "beginTriggerElsewhere": {"at": "earliest"},

@@ -209,6 +209,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
         ("scheduleLog", {"name": "yearly"}),
         *((name, {"name": "orders"}) for name in ("webhook", "webhookDeliveries")),
         ("webhookDelivery", {"name": "orders", "id": ids["delivery"]}),
+        ("previewWebhookInputs", {"request": {"body": {"id": 1}}, "workflow": {"language": 2}}),
         ("webhookTest", {"id": ids["listener"]}),
         ("searchPerson", {"subject": EMAIL}),
         ("statistics", {"window_s": 86400, "parts": 2}),

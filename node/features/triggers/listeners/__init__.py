@@ -1,1 +1,1 @@
-"""Listeners for test calls: temporary webhook URLs that capture one request as sample data, and start nothing."""
+"""Listeners for test calls: temporary webhook URLs that capture a request as sample data, and start nothing."""

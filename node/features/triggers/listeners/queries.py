@@ -28,7 +28,7 @@ LISTENERS_MAX: Final = 200
 
 
 class Listener(Struct, frozen=True, array_like=True):
-    """A listener with the request that it has captured. `webhook` names the webhook whose input mapping applies."""
+    """A listener with its latest request. `webhook` names the webhook whose input mapping applies."""
 
     owner: str
     webhook: str | None
@@ -78,7 +78,7 @@ class OpenTestListener(Query[Listener], frozen=True, tag=14):
 
 
 class CaptureTestCall(Query[None], frozen=True, tag=15):
-    """Stores the first request to a listener. Without `event`, it only checks the token. Raises `NotFound`."""
+    """Stores the latest request to a listener. Without `event`, it only checks the token. Raises `NotFound`."""
 
     method = "engine.schedules"
     allowed_callers = "any node"
@@ -90,7 +90,7 @@ class CaptureTestCall(Query[None], frozen=True, tag=15):
         rows, key = leader.singleton(_Listeners).current(), (self.tenant, self.token)
         if key not in rows:
             raise _expired()
-        if rows[key].event is None:
+        if self.event is not None:
             rows[key] = replace(rows[key], event=self.event)
 
 

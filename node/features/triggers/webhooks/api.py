@@ -2,31 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from secrets import token_hex
 from typing import Annotated, Any
 
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from node import clocks
 from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
-from node.api.requests.bodies import RepeatWrites, ShortText
+from node.api.requests.bodies import RepeatWrites, ShortText, WorkflowObject, encode_json_value
 from node.api.requests.query_parameters import BooleanFlag, Cursor, Limit
 from node.api.responses.problems import ApiError
 from node.api.responses.render import to_json_data
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
+from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.errors import NotFound, RequestInvalid
-from node.feature_levels import LEVEL_0_23
+from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import ScheduleName, definition_of
+from node.features.triggers.deliveries.input_preview import DEFAULT_WEBHOOK, delivery_inputs
 from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome, GetWebhook
 from node.features.triggers.deliveries.redaction import redact_request
 from node.features.triggers.deliveries.replies import accepted_reply, result_reply, step_reply
 from node.features.triggers.deliveries.responses import AcceptedDelivery
+from node.features.triggers.input_mapping import inputs_declared_by
 from node.features.triggers.listeners.queries import LISTENER_NAME, GetTestCall, Listener, OpenTestListener
 from node.features.triggers.operations import (
     IfRevision,
@@ -38,12 +43,16 @@ from node.features.triggers.operations import (
     webhook_url,
 )
 from node.features.triggers.queries import DeleteSchedule, GetSchedule
-from node.features.triggers.run_requests import map_inputs, schedule_variables
 from node.features.triggers.views import ScheduleView
 from node.features.triggers.webhooks.definition import WebhookBody, to_schedule, with_webhook_path
 from node.features.triggers.webhooks.queries import DeliveryView, ListDeliveries
-from node.features.triggers.webhooks.responses import DeliveryResponseBody, TestCallResponse, WebhookResponse
-from node.json_fields import Doc, Envelope
+from node.features.triggers.webhooks.responses import (
+    DeliveryResponseBody,
+    TestCallResponse,
+    TestInputsResponse,
+    WebhookResponse,
+)
+from node.json_fields import Doc, Envelope, schema_name
 from node.language import codec
 from node.pages import Page
 
@@ -61,6 +70,24 @@ class ResendBody(Struct, frozen=True, forbid_unknown_fields=True):
 class ListenBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/webhook-tests`. `webhook` names the webhook whose input mapping gives the `inputs`."""
 
+    webhook: ScheduleName | None = None
+
+
+@schema_name("WebhookTestRequest")
+class CapturedRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """A request, as a test URL or a delivery reports it. The names of its headers are in lower case."""
+
+    method: ShortText = "POST"
+    headers: dict[str, str] = {}
+    query: dict[str, Any] = {}
+    body: Any = None
+
+
+class TestInputsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The body of `POST /v1/webhook-tests:inputs`. Without `webhook`, the default input mapping applies."""
+
+    request: CapturedRequest
+    workflow: WorkflowObject
     webhook: ScheduleName | None = None
 
 
@@ -204,12 +231,9 @@ async def _request_and_inputs(
     request = codec.decode(event)
     inputs: Any = {"request": request}
     if webhook is not None:
-        definition = definition_of(webhook.definition)
-        variables = schedule_variables(webhook.name, definition, time, time) | {"event": request}
-        declared = (await call.call_leader(GetWebhook(call.caller.tenant, webhook.name))).declared
+        view = await call.call_leader(GetWebhook(call.caller.tenant, webhook.name))
         try:
-            rendered = map_inputs(definition, webhook.inputs or b"", variables, declared).inputs
-            inputs = codec.decode(rendered) if rendered is not None else {}
+            inputs = delivery_inputs(webhook.name, view, time, request, view.declared)
         except RequestInvalid:
             inputs = None
     return to_json_data(request), to_json_data(inputs)
@@ -248,7 +272,7 @@ async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
     is_dry_run=True,
 )
 async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse:
-    """Create a temporary URL that captures one request within 10 minutes, as sample data. It starts nothing."""
+    """Create a temporary URL that captures requests for 10 minutes, as sample data. It starts nothing."""
     call.check_level(LEVEL_0_23, "test calls")
     if body.webhook is not None:
         await _webhook(call, body.webhook)
@@ -259,12 +283,38 @@ async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse
 
 @_route("GET /v1/webhook-tests/{id}", "getWebhookTest", Permission.READ, problems=(404, 409, 503))
 async def get_test_call(call: Call) -> TestCallResponse:
-    """Get the request that a temporary URL has captured. Only the user who created the URL can read it."""
+    """Get the latest request that a temporary URL has captured. Only the user who created the URL can read it."""
     call.query()
     call.check_level(LEVEL_0_23, "test calls")
     token, caller = call.parameters["id"], call.caller
     listener = await call.call_leader(GetTestCall(caller.tenant, token, caller.subject))
     return await _test_call_response(call, token, listener)
+
+
+@_route(
+    "POST /v1/webhook-tests:inputs",
+    "previewWebhookInputs",
+    Permission.READ,
+    problems=(400, 404, 408, 413, 415, 422, 429, 503),
+)
+async def preview_inputs(call: Call, body: TestInputsBody) -> TestInputsResponse:
+    """Compute the inputs that a delivery of a request would give to an unsaved workflow. This starts nothing.
+
+    If the request does not fit the input mapping, the response is the error that its sender would get.
+    """
+    await call.check(Permission.READ, SOME)
+    view = DEFAULT_WEBHOOK
+    if body.webhook is not None:
+        await _webhook(call, body.webhook)
+        view = await call.call_leader(GetWebhook(call.caller.tenant, body.webhook))
+    fills_inputs, now = call.node.level() >= LEVEL_0_24, clocks.wall()
+
+    def compute() -> Json:
+        request = codec.decode(encode_json_value(asdict(body.request), "request"))
+        declared = inputs_declared_by([bytes(body.workflow)]) if fills_inputs else None
+        return to_json_data(delivery_inputs(body.webhook or "webhook", view, now, request, declared))
+
+    return TestInputsResponse(await asyncio.to_thread(compute))
 
 
 async def _test_call_response(call: Call, token: str, listener: Listener) -> TestCallResponse:

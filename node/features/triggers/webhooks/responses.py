@@ -110,10 +110,17 @@ class DeliveryResponseBody(Struct, frozen=True):
 
 @schema_name("WebhookTest")
 class TestCallResponse(Struct, frozen=True):
-    """A temporary URL, with the first request that it has received. `request` and `inputs` are null until then."""
+    """A temporary URL, with the latest request that it has received. Until then, `request` and `inputs` are null."""
 
     id: str
     url: str
     expires_at: Timestamp
     request: _Request
     inputs: _Inputs
+
+
+@schema_name("WebhookTestInputs")
+class TestInputsResponse(Struct, frozen=True):
+    """The inputs that a workflow would get from a request."""
+
+    inputs: Json

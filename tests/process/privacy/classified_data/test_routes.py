@@ -245,6 +245,7 @@ importWorkflow getDrawnSample findSecrets listIntegrations installIntegration in
 getSuggestions lookForSuggestions getSuggestion planSuggestions trySuggestions declineSuggestion setSuggestionsAuto
 askWhatIf listProjectResources assignProjectResources getDependents getWorkflowAnnotations getExecutionAnnotations
 putWebhook listWebhooks getWebhook deleteWebhook listWebhookDeliveries createWebhookTest getWebhookTest
+previewWebhookInputs
 """
 ROUTES = {route.name: route for route in routes()}
 

@@ -55,7 +55,9 @@ class _SharedState:
         workflow = self.context.workflow
         if self.context.bound_inputs is not None:
             return self.context.bound_inputs
-        found = workflow.defaults | next((run.inputs for run in self.context.runs if run.inputs), {})
+        # The inputs of a captured webhook request are complete, so an earlier run must not add to them.
+        runs = () if self.context.inputs is not None and workflow.samples("webhook") else self.context.runs
+        found = workflow.defaults | next((run.inputs for run in runs if run.inputs), {})
         try:
             found = found if workflow.level == 2 else with_floats(found)
         except OverflowError as error:
