@@ -181,6 +181,7 @@ def test_a_run_awaiting_approval_can_be_cancelled_and_approving_returns_to_the_e
     earlier = editor.get_by_text("An earlier test run is still active")
     expect(earlier).to_be_visible()
     press(editor, "Cancel earlier run")
+    press(dialog(editor), "Cancel run")
     expect(earlier).to_have_count(0)
     expect(last_run(editor)).to_have_text("waiting")
     with studio.cluster.client() as client:

@@ -154,4 +154,4 @@ def test_an_unsaved_workflow_captures_a_request_whose_fields_are_dragged_into_a_
     expect(page).to_have_url(re.compile("/workflows/listened"))
     with studio.cluster.client() as client:
         samples = client.get_workflow("listened").payload["_samples"]
-    assert samples["inputs"]["request"]["body"] == {"customer": "Ann"}
+    assert samples["webhook"]["request"]["body"] == {"customer": "Ann"}

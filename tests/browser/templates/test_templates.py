@@ -18,7 +18,7 @@ from tests.browser.conftest import WAIT_MS, login
 from tests.browser.support.editor_actions import panel, press, step_on
 from tests.browser.support.input_devices import Keys, Mouse
 from tests.browser.support.login_link import log_in
-from tests.features.templates.example_templates import chain, greeting, put, values_of
+from tests.features.templates.example_templates import chain, greeting, put, set_step, values_of
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.samples.wheels import make_wheel
 from tests.support.servers.ledger import ledger
@@ -192,6 +192,22 @@ def test_the_wizard_makes_the_connection_the_secret_the_called_workflow_and_the_
         page.get_by_role("link", name="Open schedule").click()
         expect(page.get_by_role("heading", name="stock", exact=True)).to_be_visible()
         assert client.run(workflow_id="stock").final_output["value"]["text"] == "Ahoy world!"
+
+
+def test_a_template_that_is_used_again_replaces_its_schedule(page, client, tmp_path):
+    template = greeting()
+    template["template.json"] = {"title": "Daily", "schedule": {"when": {"cron": "0 3 1 1 *"}}}
+    client.catalogues.add("again", "again", files=catalogue_files(tmp_path, daily=template))
+    client.register_workflow(chain(set_step("old", text="old")), workflow_id="daily")
+    client.schedules.put("daily", {"workflow": "daily", "when": {"cron": "0 9 2 2 *"}})
+    page.goto("/#/templates/again/daily")
+    press(page, "Use template")
+    page.get_by_label("Replace version 1 of daily").check()
+    page.get_by_label("Replace the schedule daily").check()
+    expect(page.get_by_role("dialog")).to_contain_text("cron 0 3 1 1 * (UTC)")
+    press(page, "Create workflow")
+    expect(page.get_by_role("link", name="Open schedule")).to_be_visible()
+    assert client.schedules.get("daily").definition["when"]["cron"] == "0 3 1 1 *"
 
 
 def test_a_template_with_a_signed_webhook_gets_its_secret_and_ends_with_a_working_url(page, client, tmp_path):

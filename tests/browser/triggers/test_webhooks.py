@@ -321,6 +321,28 @@ def test_a_schedule_with_a_hook_is_listed_and_edited_as_a_webhook(page: Page, cl
     assert client.schedules.get("older-hook").definition["inputs"] == inputs
 
 
+def test_a_refused_webhook_leaves_no_secret(page: Page, client: SyncClient) -> None:
+    client.webhooks.put("taken", {"workflow": "echo"})
+    dialog = page.get_by_role("dialog")
+    page.goto("/#/editor/echo")
+    press(page, "Add trigger")
+    dialog.get_by_role("button", name=re.compile("^Webhook")).click()
+    dialog.get_by_label(re.compile("^Name")).fill("taken")
+    dialog.get_by_label("Signature").select_option("github")
+    press(page, "Generate a value")
+
+    def secrets() -> list[str]:
+        return [each["name"] for each in client.secrets() if each["name"].startswith("hook_taken")]
+
+    press(page, "Create")
+    expect(dialog.get_by_role("alert")).to_contain_text("already exists")
+    assert secrets() == []
+    dialog.get_by_label(re.compile("^Name")).fill("taken-2")
+    press(page, "Create")
+    expect(dialog).to_contain_text("/v1/hooks/")
+    assert secrets() == ["hook_taken_2"]
+
+
 def test_a_recent_delivery_can_be_used_instead_of_a_test_call(page: Page, client: SyncClient) -> None:
     client.register_workflow(ORDER, workflow_id="sampled")
     inputs = {"order_id": "{{ request.body.id }}"}
@@ -332,10 +354,8 @@ def test_a_recent_delivery_can_be_used_instead_of_a_test_call(page: Page, client
     press(page, "Listen for a test call")
     use = page.get_by_role("button", name="Use as sample data")
     assert call(block(page, "Test URL").inner_text(), {"other": MARKUP}) < 300
-    expect(page.get_by_role("alert")).to_contain_text("does not fit the webhook's input mapping")
+    expect(page.get_by_role("dialog")).to_contain_text("does not fit the input mapping of sampled")
     expect(use).to_be_disabled()
-    press(page, "Listen again")
-    expect(page.get_by_text("Waiting for a request")).to_be_visible()
     page.get_by_label("Or use a recent delivery").select_option(index=1)
     expect(block(page, "Workflow inputs")).to_contain_text('"order_id": "A-1"')
     use.click()

@@ -1,6 +1,8 @@
 /** Shows a definition's validation errors and warnings, each with its step. */
 
+import { IfPermitted } from "../session"
 import { renderInlineCode } from "./basics"
+import type { Remedy } from "./remedies"
 import type { ValidationIssue, ValidationResult } from "./useValidation"
 
 const SHOWN_MAX = 20
@@ -13,12 +15,27 @@ const allOf = ({ errors = [], obstacles = [], warnings = [] }: FindingLists = {}
   ...warnings.map((one) => ({ ...one, look: "wait" })),
 ]
 
+export const RemedyLink = ({ remedy }: { remedy: Remedy | undefined }) =>
+  remedy && (
+    <IfPermitted may="workflows:write">
+      <a className="remedy" href={remedy.target}>
+        {remedy.title}
+      </a>
+    </IfPermitted>
+  )
+
 /** Render a finding's message, prefixed with its field unless the message already names it. */
-function describeFinding({ step, path, message }: ValidationIssue) {
+function describeFinding({ step, path, message, remedy }: ValidationIssue) {
   const place = step ? path.replace(/^data\.?/, "") : path
   const lacksSubject = !!place && /^(is|has|must) /.test(message)
   const namesField = !lacksSubject && message.includes(place.split(/[.[]/).at(-1)!)
-  return renderInlineCode(namesField ? message : `${place}: ${message}`)
+  const text = namesField ? message : `${place}: ${message}`
+  return (
+    <>
+      {renderInlineCode(remedy ? text.replace(/\.?$/, ". ") : text)}
+      <RemedyLink remedy={remedy} />
+    </>
+  )
 }
 
 interface FindingsProps {

@@ -6,6 +6,7 @@ import { words } from "../format"
 import { fromJson } from "../json"
 import { onChange } from "../live"
 import { inputsOf, isUnfinished } from "./fields/Fields"
+import { type Remedy, splitRemedy } from "./remedies"
 
 export interface ValidationIssue {
   step: string // Empty for an issue of the workflow itself.
@@ -18,6 +19,8 @@ export interface ValidationIssue {
   position?: number
   /** For an unknown key of the workflow, a step or an edge: its full path, such as `nodes[3].owner`. */
   unknownKey?: string
+  /** The page that adds the missing secret, connection or integration. */
+  remedy?: Remedy
 }
 
 export interface ValidationResult {
@@ -40,7 +43,7 @@ export function toValidationIssue(place: ProblemLocation, definition: Definition
   const message = found.message.startsWith(name) ? found.message.slice(name.length) : found.message
   return {
     ...found,
-    message: place.advice ? `${message}. ${place.advice}` : message,
+    ...splitRemedy(place.advice ? `${message}. ${place.advice}` : message),
     position: place.position ?? undefined,
     unknownKey: message.includes("unknown key ") && OWN_KEY.test(place.path) ? place.path : undefined,
   }

@@ -1,8 +1,9 @@
 /** Reads workflow files, either exported from the Thaiyyal editor or written in JSON or YAML. */
 
 import { type Definition, type Json, readYaml } from "../api"
+import { checkSize } from "../files"
 import { fromJson, isLongNumber, textOf } from "../json"
-import { decodeText } from "./textDecoding"
+import { tryDecodeText } from "./textDecoding"
 import { go } from "../route"
 import type { ValidationIssue } from "./useValidation"
 
@@ -14,9 +15,13 @@ interface ParsedWorkflow {
   warnings: ValidationIssue[]
 }
 
-/** Read a file as a definition that the canvas can show. */
-export async function readWorkflowFile(file: File): Promise<ParsedWorkflow> {
-  return parseWorkflowText(decodeText(new Uint8Array(await file.arrayBuffer())))
+/** Return the text of a workflow file. Throws if the file is too large, is not text, or is empty. */
+export async function readWorkflowText(file: File): Promise<string> {
+  checkSize(file.size)
+  const text = tryDecodeText(new Uint8Array(await file.arrayBuffer()))
+  if (text === undefined) throw new Error("it is not UTF-8 text. Choose a JSON, YAML or Python file.")
+  if (!text.trim()) throw new Error("the file is empty.")
+  return text
 }
 
 /** Parse text as a definition that the canvas can show. */
@@ -28,10 +33,18 @@ export async function parseWorkflowText(text: string): Promise<ParsedWorkflow> {
 
 /** Parse JSON or YAML, and throw if it is invalid. The node parses YAML, so that the result matches the CLI. */
 async function read(text: string): Promise<ParsedWorkflow> {
-  if (/^\s*[{[]/.test(text)) return normalizeDefinition(fromJson(text))
+  if (/^\s*[{[]/.test(text)) return normalizeDefinition(parseJson(text))
   const { workflow, problems } = await readYaml(text)
   if (!workflow) throw new Error(problems[0].message)
   return normalizeDefinition(workflow)
+}
+
+function parseJson(text: string) {
+  try {
+    return fromJson(text)
+  } catch (error) {
+    throw new Error(`it is not valid JSON (${(error as Error).message})`)
+  }
 }
 
 const isList = (value: unknown): value is object[] =>

@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, type Json, type Problem, send } from "../api"
-import { refetchAll, useQuery } from "../live"
+import { useQuery } from "../live"
 import { withField } from "../packages/api"
 import { InstallIntegrationButton } from "../packages/InstallButton"
 import { useIntegrations } from "../packages/integrations"
@@ -40,8 +40,8 @@ interface ConnectionDialogProps {
 }
 
 export function ConnectionDialog(props: ConnectionDialogProps) {
-  const { data, error, reload } = useQuery<{ items: ConnectionType[] }>("/v1/connection-types", {
-    live: false,
+  const { data, error } = useQuery<{ items: ConnectionType[] }>("/v1/connection-types", {
+    gap_ms: 2000,
   })
   const [base, setBase] = useState(props.connection)
   const saved = useRef<Connection>(undefined)
@@ -61,7 +61,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
       base && !responseCount ? form?.querySelector<HTMLElement>("input:not([hidden]), textarea") : null
     const focusTarget = form?.querySelector<HTMLElement>('[aria-invalid="true"]') ?? first
     focusTarget?.focus()
-  }, [responseCount, data])
+  }, [responseCount, !data])
 
   const touch = (path: string) => {
     edits.current++
@@ -87,7 +87,6 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
         })
         setBase(saved.current)
         props.onSaved?.(saved.current)
-        refetchAll()
         if (!button) return "Connection saved"
         await updateAllowlist(name, { add: [button.slice(ALLOW.length)] })
       }
@@ -149,7 +148,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
           </div>
         )}
         <ProblemNote problem={error} />
-        {data && type && !connectionType && <MissingType type={type} onInstalled={reload} />}
+        {data && type && !connectionType && <MissingType type={type} />}
         {connectionType && (
           <Settings
             key={type}
@@ -184,7 +183,7 @@ export function ConnectionDialog(props: ConnectionDialogProps) {
 }
 
 /** Offers to install the bundled integration that provides a connection type. */
-function MissingType({ type, onInstalled }: { type: string; onInstalled: () => void }) {
+function MissingType({ type }: { type: string }) {
   const { integrations, error } = useIntegrations()
   const integration = integrations?.find(({ connections }) => connections.includes(type))
   if (!integrations && !error) return null
@@ -192,7 +191,7 @@ function MissingType({ type, onInstalled }: { type: string; onInstalled: () => v
   return (
     <div className="note wait with-action">
       <span>This connection needs the {integration.title} integration, which is not installed.</span>
-      <InstallIntegrationButton integration={integration} onInstalled={onInstalled} />
+      <InstallIntegrationButton integration={integration} />
     </div>
   )
 }

@@ -4,7 +4,7 @@ import { Trash2 } from "lucide-react"
 import { useState } from "react"
 import { ago, pluralize } from "../format"
 import { useNow } from "../live"
-import { Dialog } from "../components/basics"
+import { ConfirmDialog } from "../components/Confirmation"
 import { type DraftServices, draftHref, draftTitle } from "./userDrafts"
 import type { DraftSummary } from "./localDraftStore"
 import "./list.css"
@@ -61,24 +61,16 @@ export function DraftList({
 }
 
 export function DiscardDialog(props: { title: string; onDiscard: () => void; onClose: () => void }) {
+  const discard = async () => {
+    props.onDiscard()
+    return "Draft discarded"
+  }
   return (
-    <Dialog title="Discard this draft?" onClose={props.onClose}>
+    <ConfirmDialog title="Discard this draft?" button="Discard draft" work={discard} onClose={props.onClose}>
       <p>
         Your unsaved changes to <strong>{props.title}</strong> will be deleted on all devices. Saved versions
         are not affected.
       </p>
-      <footer>
-        <button onClick={props.onClose}>Cancel</button>
-        <button
-          className="danger"
-          onClick={() => {
-            props.onDiscard()
-            props.onClose()
-          }}
-        >
-          Discard draft
-        </button>
-      </footer>
-    </Dialog>
+    </ConfirmDialog>
   )
 }

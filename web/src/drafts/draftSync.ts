@@ -33,7 +33,7 @@ export interface DraftListing {
 
 interface RemoteDraft extends RemoteDraftSummary {
   workflow: Json
-  history: { past?: Json; future?: Json; origin?: Json; hash?: Json } | null
+  history: { past?: Json; future?: Json; origin?: Json; hash?: Json; report?: Json } | null
 }
 
 /** Sends an API request whose `body` is JSON text. Throws a `Problem` on failure. */
@@ -54,10 +54,12 @@ const serializePatches = (steps: Json | undefined) =>
 
 function buildUploadBody(copy: LocalDraft, replaces: string[]): string {
   const { workflow_id, version, revision, origin, hash } = copy.head
-  const { past, future } = trimHistory(copy, DRAFT_BYTES_MAX - HISTORY_OVERHEAD_BYTES, sizeOf)
+  const sizeMax = DRAFT_BYTES_MAX - HISTORY_OVERHEAD_BYTES
+  const report = sizeOf(copy.workflow + (copy.report ?? "")) <= sizeMax ? copy.report : undefined
+  const { past, future } = trimHistory({ ...copy, report }, sizeMax, sizeOf)
   const historyPrefix = JSON.stringify({ origin: origin ?? null, hash }).slice(0, -1)
-  const history = `${historyPrefix},"past":[${past}],"future":[${future}]}`
-  const fits = sizeOf(copy.workflow) + HISTORY_OVERHEAD_BYTES <= DRAFT_BYTES_MAX
+  const history = `${historyPrefix}${report ? `,"report":${report}` : ""},"past":[${past}],"future":[${future}]}`
+  const fits = sizeOf(copy.workflow) <= sizeMax
   const head = JSON.stringify({ workflow_id, version, revision, replaces }).slice(0, -1)
   return `${head},"workflow":${copy.workflow},"history":${fits ? history : null}}`
 }
@@ -236,6 +238,7 @@ export class DraftSync {
         workflow: JSON.stringify(workflow),
         past: serializePatches(history?.past),
         future: serializePatches(history?.future),
+        report: history?.report?.constructor === Object ? JSON.stringify(history.report) : undefined,
       },
       { revision, at: changed_at, replaces: [revision] },
     )

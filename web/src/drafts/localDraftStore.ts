@@ -6,6 +6,8 @@ const PREFIX = "thaiyyal.draft"
 const RETENTION_MS = 30 * 86_400_000
 const DRAFT_CHARS_MAX = 1_500_000 // includes the undo history; browsers allow about five million in total
 const FALLBACK_CHARS_MAX = 100_000 // the limit when the storage is full
+/** The size of the largest import report that is stored with a draft. */
+export const REPORT_CHARS_MAX = 400_000
 
 /** The metadata of a draft, as shown in lists. */
 export interface DraftSummary {
@@ -31,6 +33,8 @@ export interface LocalDraft {
   workflow: string
   past: string[]
   future: string[]
+  /** The report of the import that the draft comes from, as JSON text. */
+  report?: string
 }
 
 /** The state of a draft in the cluster, as far as this browser knows. */
@@ -55,7 +59,7 @@ export function trimHistory(
   sizeMax: number,
   sizeOf = (text: string) => text.length,
 ): LocalDraft {
-  let left = sizeMax - sizeOf(copy.workflow)
+  let left = sizeMax - sizeOf(copy.workflow) - sizeOf(copy.report ?? "")
   const [past, future]: string[][] = [[], []]
   for (let depth = 0; depth < Math.max(copy.past.length, copy.future.length); depth++)
     for (const [all, taken] of [
@@ -71,8 +75,8 @@ export function trimHistory(
   return { ...copy, past, future }
 }
 
-const serializeDraft = ({ head, workflow, past, future }: LocalDraft) =>
-  [JSON.stringify(head), workflow, past.length, ...past, ...future].join("\n")
+const serializeDraft = ({ head, workflow, past, future, report = "" }: LocalDraft) =>
+  [JSON.stringify(head), workflow, `${past.length}${report}`, ...past, ...future].join("\n")
 
 /** Return `otherwise` if `work` throws. Browsers can deny even read access to their storage. */
 function tryOrDefault<T>(work: () => T, otherwise: T): T {
@@ -150,8 +154,15 @@ export class LocalDraftStore {
   copy(id: string): LocalDraft | undefined {
     const head = this.head(id)
     if (!head) return undefined
-    const [, workflow, back, ...steps] = this.read(`copy ${id}`)!.split("\n")
-    return { head, workflow, past: steps.slice(0, Number(back)), future: steps.slice(Number(back)) }
+    const [, workflow, line = "", ...steps] = this.read(`copy ${id}`)!.split("\n")
+    const [back, report] = [parseInt(line), line.replace(/^\d+/, "")]
+    return {
+      head,
+      workflow,
+      past: steps.slice(0, back),
+      future: steps.slice(back),
+      ...(report && { report }),
+    }
   }
 
   /** Store a draft. Pass `sent` if it was downloaded from the cluster. */

@@ -10,7 +10,7 @@ const TriggerDialog = lazy(() => import("../triggers/TriggerDialog"))
 
 /** `workflow` is null for a workflow that was never saved. The caller renders the returned `dialog`. */
 export function useTriggerBoxes(workflow: string | null) {
-  const { triggers, reload } = useWorkflowTriggers(workflow)
+  const triggers = useWorkflowTriggers(workflow)
   // After saving a new workflow, the editor can link to its page with `?add=trigger`. The parameter is read only on
   // mount, because the editor also uses this hook, and still renders once with the new URL.
   const { query } = useRoute()
@@ -30,17 +30,12 @@ export function useTriggerBoxes(workflow: string | null) {
   )
   return {
     boxes,
-    /** The name of the first webhook, if there is one. */
-    webhook: triggers.find(({ kind }) => kind === "webhook")?.name,
+    /** The first webhook, if there is one. */
+    webhook: triggers.find(({ kind }) => kind === "webhook"),
     add: () => setOpened({}),
     dialog: opened && workflow && (
       <Suspense>
-        <TriggerDialog
-          workflow={workflow}
-          name={opened.name}
-          onSaved={reload}
-          onClose={() => setOpened(undefined)}
-        />
+        <TriggerDialog workflow={workflow} name={opened.name} onClose={() => setOpened(undefined)} />
       </Suspense>
     ),
   }

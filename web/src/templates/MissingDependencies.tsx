@@ -2,11 +2,10 @@
 
 import { type ReactNode, useState } from "react"
 import { apiPath, post, send } from "../api"
-import { Dialog } from "../components/basics"
+import { Dialog, renderInlineCode } from "../components/basics"
 import { Form } from "../components/Form"
 import { ConnectionDialog } from "../connections/ConnectionDialog"
 import { sentence } from "../format"
-import { refetchAll } from "../live"
 import { InstallButton, InstallIntegrationButton } from "../packages/InstallButton"
 import { useIntegrations } from "../packages/integrations"
 import { SecretField } from "../packages/SecretField"
@@ -43,7 +42,7 @@ export function MissingDependencies({ template, lacks, onFixed, toWorkflow }: Mi
           {python.length > 0 && <MissingPythonSteps template={template} names={python} onFixed={onFixed} />}
           {others.map((dependency) => (
             <li key={`${dependency.kind} ${dependency.name}`} className="with-action">
-              <span>{sentence(dependency.why)}</span>
+              <span>{renderInlineCode(sentence(dependency.why))}</span>
               {dependency.kind === "workflow" ? (
                 toWorkflow(dependency.name)
               ) : (
@@ -129,7 +128,6 @@ function SecretDialog({ name, onClose }: { name: string; onClose: () => void }) 
   const [value, setValue] = useState<string | null>()
   const save = async () => {
     await send("PUT", apiPath("secrets", name), { value })
-    refetchAll()
     return "Secret saved"
   }
   return (

@@ -129,6 +129,7 @@ export const fullName = ({ catalogue, name }: TemplateRef) => `${catalogue}/${na
 /** Return a short description of a schedule's trigger, such as `every 5m`. */
 export function describeTrigger({ when }: Schedule): string {
   const [kind = "", value] = Object.entries(when).find(([key]) => key !== "zone" && key !== "from") ?? []
+  if (kind === "cron") return `cron ${value} (${when.zone ?? "UTC"})`
   return kind === "hook" ? "webhook" : typeof value === "string" ? `${kind} ${value}` : kind
 }
 

@@ -19,18 +19,15 @@ interface TriggerDialogProps {
   /** The trigger to edit. If omitted, the dialog creates one. */
   name?: string
   onClose: () => void
-  /** Called after each save. It must not close the dialog, which stays open to show a new webhook's URL. */
-  onSaved: (name: string) => void
 }
 
-export default function TriggerDialog({ workflow, name, onClose, onSaved }: TriggerDialogProps) {
+export default function TriggerDialog({ workflow, name, onClose }: TriggerDialogProps) {
   const mayWrite = usePermission("workflows:write")
   const [chosenKind, setChosenKind] = useState<TriggerKind>()
   const [createdWebhook, setCreatedWebhook] = useState<string>()
   const { data: latest, error } = useQuery<Schedule>(name ? apiPath("schedules", name) : null)
   const kind = latest ? triggerKindOf(latest.definition.when) : chosenKind
   const saved = (savedName: string) => {
-    onSaved(savedName)
     if (kind === "webhook" && !name) setCreatedWebhook(savedName)
     else onClose()
   }
@@ -83,7 +80,7 @@ export default function TriggerDialog({ workflow, name, onClose, onSaved }: Trig
 }
 
 function SavedWebhook({ name, hasExample }: { name: string; hasExample?: boolean }) {
-  const { data, error } = useQuery<Webhook>(apiPath("webhooks", name), { live: false })
+  const { data, error } = useQuery<Webhook>(apiPath("webhooks", name))
   if (!data?.url) return <ProblemNote problem={error} />
   return (
     <>

@@ -8,6 +8,7 @@ import { problemsByField } from "../pages/triggers/schedules/draft"
 import { pinOf } from "../releases/labels"
 import { PinField } from "../releases/PinField"
 import { href } from "../route"
+import { isRevisionConflict } from "./revisionConflict"
 
 interface NameFieldProps {
   value: string
@@ -158,7 +159,7 @@ export const FormFooter = ({ isNew, onCancel, children }: FormFooterProps) => (
 /** Return the errors of a rejected save by field. The message of a revision conflict is replaced with a clearer one. */
 export function explainSaveError(problem: Problem, isNew: boolean): Map<string, string> {
   const found = problemsByField(problem)
-  if (/has revision \d/.test(problem.message)) {
+  if (isRevisionConflict(problem)) {
     problem.message = isNew
       ? "A trigger with this name already exists. Choose another name."
       : "Someone else changed this trigger. Review the notice above, and save again."

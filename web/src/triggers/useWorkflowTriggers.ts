@@ -16,6 +16,7 @@ export interface Trigger {
   kind: TriggerKind
   summary: string
   paused: boolean
+  revision: number
 }
 
 export const TRIGGER_KINDS: Record<TriggerKind, { label: string; icon: LucideIcon }> = {
@@ -31,9 +32,9 @@ export const triggerKindOf = (when: When): TriggerKind =>
 const getAll = allPages(get)
 
 /** Return the workflow's triggers, kept up to date. The list is empty for users who may not read triggers. */
-export function useWorkflowTriggers(workflowId: string | null): { triggers: Trigger[]; reload(): void } {
+export function useWorkflowTriggers(workflowId: string | null): Trigger[] {
   const mayRead = usePermission("executions:read")
-  const { data, reload } = useQuery<{ items: Schedule[] }>(
+  const { data } = useQuery<{ items: Schedule[] }>(
     workflowId && mayRead ? `/v1/schedules?limit=500&workflow=${encodeURIComponent(workflowId)}` : null,
     { gap_ms: 1000, by: getAll },
   )
@@ -41,12 +42,13 @@ export function useWorkflowTriggers(workflowId: string | null): { triggers: Trig
   const text = JSON.stringify(
     (data?.items ?? [])
       .filter(({ definition }) => definition.workflow === workflowId)
-      .map(({ name, definition, in_words, paused }): Trigger => ({
+      .map(({ name, definition, in_words, paused, revision }): Trigger => ({
         name,
         kind: triggerKindOf(definition.when),
         summary: "hook" in definition.when ? "on each request" : in_words,
         paused: !!paused,
+        revision,
       })),
   )
-  return { triggers: useMemo(() => JSON.parse(text) as Trigger[], [text]), reload }
+  return useMemo(() => JSON.parse(text) as Trigger[], [text])
 }

@@ -3,6 +3,7 @@
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
 import type { Definition } from "../../api"
+import { useTriggerBoxes } from "../../graph/useTriggerBoxes"
 import { RevealScope } from "../../masks/RevealScope"
 import { showToast } from "../../components/basics"
 import { LanguageVersionContext } from "../../components/fields/Fields"
@@ -23,6 +24,7 @@ import { type EditorOptions, useDraftHistory } from "./drafts/useDraftHistory"
 import { definitionOf } from "./editorGraph"
 import { type EditorState, EditorContext, useEditor } from "./editorContext"
 import { ImportReport } from "./importers/ImportReport"
+import { placeholderWarnings } from "./importers/placeholders"
 import { RunDialogs } from "./test-runs/RunDialogs"
 import { RunButtons } from "./test-runs/RunButtons"
 import { RunStatusBar } from "./test-runs/RunStatusBar"
@@ -63,7 +65,7 @@ function EditorContent(start: EditorOptions) {
         ...checked,
         errors:
           !checked.errors.length && refusal?.definition === definition ? refusal.issues : checked.errors,
-        warnings: [...(warnings ?? []), ...checked.warnings],
+        warnings: [...placeholderWarnings(definition), ...(warnings ?? []), ...checked.warnings],
       },
     [checked, warnings, refusal, definition],
   )
@@ -83,12 +85,12 @@ function EditorContent(start: EditorOptions) {
   // A URL can combine `example` with any workflow. Only a real example may run automatically on opening.
   const isExample = query.has("example") && !!start.beginning?.name.startsWith("example ")
   const openedExecution = query.get("execution") ?? undefined
-  const running = useRunController(
-    `${draft.key} ${openedExecution ?? ""}`,
-    definition,
-    openedExecution,
-    workflow?.id,
-  )
+  const triggers = useTriggerBoxes(workflow?.id ?? null)
+  const running = useRunController(`${draft.key} ${openedExecution ?? ""}`, definition, {
+    first: openedExecution,
+    draftOf: workflow?.id,
+    webhook: triggers.webhook,
+  })
   const change = useLoopItems(draft.change, types, running.outcomes)
   const editing: EditorState = {
     editHistory,
@@ -107,7 +109,7 @@ function EditorContent(start: EditorOptions) {
     undo,
     redo,
   }
-  const steps = useCanvasActions(editing)
+  const steps = useCanvasActions(editing, draft.draftSession)
   const errors = checked?.errors ?? []
   const canRun = !errors.length && graph.steps.length > 0
 
@@ -166,6 +168,8 @@ function EditorContent(start: EditorOptions) {
             editing={editing}
             steps={steps}
             look={running.look}
+            triggers={triggers}
+            onCaptured={running.clear}
             onSave={() => setDialog("save for trigger")}
           />
           {withContexts(

@@ -43,7 +43,7 @@ export function StepForm({ node, onRename }: StepFormProps) {
     ({ step }) => step === node.id,
   )
   const generalFindings = {
-    errors: errors.filter((error) => !isShownAtField(error, schema, schemas.policy)),
+    errors: errors.filter((error) => error.remedy || !isShownAtField(error, schema, schemas.policy)),
     warnings: verdict?.warnings ?? [],
   }
   return (

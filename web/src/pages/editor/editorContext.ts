@@ -1,7 +1,7 @@
 /** The React context through which the editor's components read and change the workflow. */
 
 import { createContext, use } from "react"
-import type { Definition } from "../../api"
+import type { Definition, Json } from "../../api"
 import type { ValidationIssue, ValidationResult } from "../../components/useValidation"
 import type { EditorGraph } from "./editorGraph"
 import type { FunctionDoc } from "./fields/completion"
@@ -13,6 +13,8 @@ import type { EditHistory } from "./editHistory"
 export interface SampleSource {
   /** The IDs of the last full run and of the test runs since then, newest first. */
   execution?: string[]
+  /** The inputs that the captured webhook request gives, if there is one. */
+  inputs?: Record<string, Json>
   /** The index of the loop item. */
   item?: number
   /** A key that changes whenever the execution advances, so that the values are fetched again. */

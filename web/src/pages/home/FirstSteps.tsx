@@ -1,13 +1,10 @@
 /** The first three things to do. They are shown until the tenant has a workflow. */
 
-import { useQuery } from "../../live"
 import { href } from "../../route"
 import { usePermission } from "../../session"
 
 export function FirstSteps() {
-  const { data } = useQuery<{ workflows: unknown[] }>("/v1/workflows?limit=1", { gap_ms: 3000 })
   const mayInstall = usePermission("cluster:admin")
-  if (!data || data.workflows.length) return null
   return (
     <section className="first-steps" aria-labelledby="first-steps">
       <h2 id="first-steps">Get started</h2>

@@ -1,6 +1,5 @@
 /** The cards of the home page. Each one loads its own data, so an error in one leaves the others usable. */
 
-import type { ExecutionSummary } from "../../api"
 import { Fact } from "../../components/basics"
 import { healthOf, useMemberHealth } from "../../components/ClusterStatus"
 import { count, pluralize } from "../../format"
@@ -19,6 +18,7 @@ import {
 } from "../approvals/changeRequests"
 import { APPROVALS_PATH, getApprovals } from "../approvals/pendingApprovals"
 import { AttentionCard, Card, type Item, ITEMS_MAX } from "./AttentionCard"
+import { type Failures, FAILURES_PATH, getFailures } from "./recentFailures"
 
 const REFRESH = { gap_ms: 3000 }
 
@@ -48,13 +48,10 @@ export function ApprovalsCard() {
 }
 
 export function FailuresCard() {
-  const { data, error } = useQuery<{ executions: ExecutionSummary[] }>(
-    `/v1/executions?status=failed&since=24h&limit=${ITEMS_MAX + 1}`,
-    REFRESH,
-  )
+  const { data, error } = useQuery<Failures>(FAILURES_PATH, { ...REFRESH, by: getFailures })
   const items = data?.executions.map(({ id, workflow_id, error_message, finished_at, created_at }) => ({
     target: href(["executions", id]),
-    title: workflow_id || id,
+    title: workflow_id || "Unnamed workflow",
     detail: error_message ?? "",
     time: finished_at ?? created_at,
   }))
@@ -65,7 +62,11 @@ export function FailuresCard() {
       error={error}
       items={items}
       total={items && (items.length > ITEMS_MAX ? `${ITEMS_MAX}+` : count(items.length))}
-      allClear="No failures among the executions started in the last 24 hours."
+      allClear={
+        data?.cursor
+          ? "The most recent failures are all test runs."
+          : "No failures among the executions started in the last 24 hours, apart from test runs."
+      }
     />
   )
 }
@@ -86,7 +87,7 @@ export function DeadLettersCard() {
   const { data, error } = useQuery<DeadLetterGroups>("/v1/dead-letters:groups", REFRESH)
   const items = data?.groups.map((group) => ({
     target: href(["dead-letters"], { fingerprint: group.fingerprint }),
-    title: `${group.workflow_id} / ${group.step} (${count(group.count)})`,
+    title: `${group.workflow_id || "Unnamed workflow"} / ${group.step} (${count(group.count)})`,
     detail: group.message,
     time: group.last_at,
   }))

@@ -33,7 +33,7 @@ export default function Secrets() {
   const close = () => {
     setReplacing(undefined)
     setDeleting(undefined)
-    updateQueryParams({ new: undefined })
+    updateQueryParams({ new: undefined, name: undefined })
   }
   const createButton = mayWrite && (
     <button className="primary" onClick={() => updateQueryParams({ new: "1" })}>
@@ -118,7 +118,12 @@ export default function Secrets() {
       )}
       <Count of="secret" rows={rows.length} hasMore={false} first="first" />
       {mayWrite && data && (replacing || query.has("new")) && (
-        <SecretDialog replacing={replacing} existing={data.secrets} onClose={close} />
+        <SecretDialog
+          replacing={replacing}
+          suggestedName={query.get("name") ?? ""}
+          existing={data.secrets}
+          onClose={close}
+        />
       )}
       {deleting && <DeleteDialog secret={deleting} onClose={close} />}
     </div>

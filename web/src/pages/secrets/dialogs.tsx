@@ -31,12 +31,13 @@ export const MasterKeyNote = () => (
 interface SecretDialogProps {
   /** The secret whose value is replaced. Without it, the dialog creates a secret. */
   replacing?: Secret
+  suggestedName: string
   existing: Secret[]
   onClose: () => void
 }
 
-export function SecretDialog({ replacing, existing, onClose }: SecretDialogProps) {
-  const [name, setName] = useState(replacing?.name ?? "")
+export function SecretDialog({ replacing, suggestedName, existing, onClose }: SecretDialogProps) {
+  const [name, setName] = useState(replacing?.name ?? suggestedName)
   const [value, setValue] = useState("")
   const [nameProblem, setNameProblem] = useState("")
   const [isKeyMissing, setKeyMissing] = useState(false)

@@ -187,7 +187,7 @@ function Cards({ path, found }: { path: string; found: SearchResult }) {
   const [expandedPath, setExpandedPath] = useState<string>()
   const cursor = expandedPath === path && found.next_cursor
   const next = useQuery<SearchResult>(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : null, {
-    live: false,
+    gap_ms: 2000,
   })
   return (
     <>

@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "react"
 import { apiPath, post, type Problem, send } from "../../api"
-import { refetchAll, useQuery } from "../../live"
+import { useQuery } from "../../live"
 import { Dialog, ProblemNote } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { CheckField, TextField } from "../../components/fields/SimpleFields"
@@ -22,6 +22,8 @@ import {
 } from "../../templates/types"
 import { useDryRun } from "../../templates/useDryRun"
 import { type SampleResult, SampleResults } from "../../templates/SampleResults"
+import { isRevisionConflict } from "../../triggers/revisionConflict"
+import { useWorkflowTriggers } from "../../triggers/useWorkflowTriggers"
 import { runSample } from "./runSample"
 import { triggerKindOf, useMissingSigningSecrets } from "./templateTrigger"
 import { type Creation, WorkflowCreated } from "./WorkflowCreated"
@@ -54,15 +56,21 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
     isWhole: boolean
   }>()
   const [replaced, setReplaced] = useState<string>()
+  const isValidId = WORKFLOW_ID_PATTERN.test(id)
+  const oldTrigger = useWorkflowTriggers(isValidId && template.schedule ? id : null).find(
+    ({ name }) => name === id,
+  )
   // A webhook does nothing until it is called, whereas other triggers start executions immediately.
-  const [hasTrigger, setHasTrigger] = useState(!!template.schedule?.when.hook)
+  const [createsTrigger, setCreatesTrigger] = useState(!!template.schedule?.when.hook)
+  const [replacedTrigger, setReplacedTrigger] = useState<string>()
+  const hasTrigger = oldTrigger ? replacedTrigger === id : createsTrigger
   const [isForced, setForced] = useState(false)
   const [isStopped, setStopped] = useState(false)
   const [called, setCalled] = useState<string>()
   const [done, setDone] = useState<Creation>()
   const footer = useRef<HTMLElement>(null)
   const path = `${templateApiPath(template)}/use`
-  const body = { id: WORKFLOW_ID_PATTERN.test(id) ? id : undefined, answers, hash }
+  const body = { id: isValidId ? id : undefined, answers, hash }
   const dryRun = useDryRun<UseTemplateResponse>(path, body)
   const missing = dryRun.found?.lacks ?? []
   const schedule = dryRun.found?.schedule ?? template.schedule
@@ -115,10 +123,12 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
       dryRun.again()
       throw problem
     })
-    const trigger = hasTrigger && made.schedule ? await createTrigger(made.id, made.schedule) : undefined
-    refetchAll()
+    const trigger =
+      hasTrigger && made.schedule
+        ? await saveTrigger(made.id, made.schedule, oldTrigger?.revision ?? 0)
+        : undefined
     if (inherited && !trigger?.problem && !trigger?.address) return `Created the workflow ${made.id}`
-    setDone({ id: made.id, trigger })
+    setDone({ id: made.id, isReplaced, trigger })
     return ""
   }
   return (
@@ -180,11 +190,17 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
           )}
           {schedule && (
             <CheckField
-              label={`Create the ${triggerKindOf(schedule)}`}
+              label={
+                oldTrigger
+                  ? `Replace the ${triggerKindOf(schedule)} ${id}`
+                  : `Create the ${triggerKindOf(schedule)}`
+              }
               value={hasTrigger}
-              onChange={setHasTrigger}
+              onChange={oldTrigger ? (is) => setReplacedTrigger(is ? id : undefined) : setCreatesTrigger}
               hint={
-                schedule.when.hook ? (
+                oldTrigger && !hasTrigger ? (
+                  `It stays as it is: ${oldTrigger.summary}.`
+                ) : schedule.when.hook ? (
                   "You get a URL that starts the workflow."
                 ) : (
                   <>
@@ -228,12 +244,22 @@ export function Wizard({ template, inherited, onClose }: WizardProps) {
   )
 }
 
-/** Create the template's trigger under the workflow's ID, unless a trigger with that name exists. */
-function createTrigger(id: string, schedule: Schedule): Promise<Creation["trigger"]> {
+/** Save the template's trigger under the workflow's ID. `revision` is that of the trigger to replace, or 0. */
+function saveTrigger(id: string, schedule: Schedule, revision: number): Promise<Creation["trigger"]> {
   const kind = triggerKindOf(schedule)
-  return send<{ address?: string }>("PUT", `${apiPath("schedules", id)}?if_revision=0`, schedule).then(
+  return send<{ address?: string }>(
+    "PUT",
+    `${apiPath("schedules", id)}?if_revision=${revision}`,
+    schedule,
+  ).then(
     ({ address }) => ({ kind, address }),
-    (problem: Problem) => ({ kind, problem }),
+    (problem: Problem) => {
+      if (isRevisionConflict(problem))
+        problem.message = revision
+          ? `Someone else has just changed the trigger ${id}. Review it on the Triggers page.`
+          : `Another trigger has the name ${id}. Add this one on the workflow's page, with another name.`
+      return { kind, problem }
+    },
   )
 }
 

@@ -7,22 +7,24 @@ import type { TriggerKind } from "./templateTrigger"
 
 export interface Creation {
   id: string
+  /** Whether the workflow existed before. */
+  isReplaced: boolean
   /** Set if the user asked for the template's trigger. `address` is a webhook's URL or path. */
   trigger?: { kind: TriggerKind; address?: string; problem?: Problem }
 }
 
 const focusOnMount = (link: HTMLElement | null) => link?.focus()
 
-export function WorkflowCreated({ id, trigger }: Creation) {
+export function WorkflowCreated({ id, isReplaced, trigger }: Creation) {
   const url = trigger?.address && new URL(trigger.address, location.origin).href
   return (
     <div className="workflow-created">
       <p role="status">
         <span className="status is-completed">
           <i aria-hidden="true" />
-          Created the workflow {id}.
+          {isReplaced ? "Replaced" : "Created"} the workflow {id}.
         </span>{" "}
-        {trigger?.problem && `The ${trigger.kind} could not be created:`}
+        {trigger?.problem && `The ${trigger.kind} could not be saved:`}
       </p>
       <ProblemNote problem={trigger?.problem} />
       {url && (

@@ -47,7 +47,7 @@ interface SigningSecretFieldsProps {
 
 export function SigningSecretFields(props: SigningSecretFieldsProps) {
   const { signature, names, onNames, onValue, canRotate, problem } = props
-  const { data } = useQuery<Secrets>("/v1/secrets", { live: false })
+  const { data } = useQuery<Secrets>("/v1/secrets", { gap_ms: 2000 })
   const [current = "", previous = "", ...older] = names
   const stored = (data?.secrets ?? []).map(({ name }): [string, string] => [name, name])
   return (

@@ -1,7 +1,7 @@
 /** The form that creates or edits a webhook. */
 
 import { useRef, useState } from "react"
-import { apiPath, type Problem, send } from "../../api"
+import { apiPath, ApprovalRequired, type Problem, send } from "../../api"
 import { ProblemNote } from "../../components/basics"
 import { MultiChoiceField } from "../../components/fields/ChoiceFields"
 import { CheckField, TextField } from "../../components/fields/SimpleFields"
@@ -48,7 +48,7 @@ function Content({
     (draft) => draft.name !== initialName || Object.keys(draft.edits).length > 0,
   )
   const [problems, setProblems] = useState<ReadonlyMap<string, string>>(new Map())
-  const newSecret = useRef({ name: "", value: "" }) // The name is reused if the user saves again after an error.
+  const newSecret = useRef({ name: "", value: "" }) // The name is set while the secret may exist.
   const definition: WebhookDefinition = { workflow: workflow ?? "", ...saved?.definition, ...edits }
   const hasSignedGet = !!definition.signature && methodsOf(definition).includes("GET")
   const problemAt = (field: string) => problems.get(field)
@@ -68,6 +68,15 @@ function Content({
     const distinct = [...new Set(names.filter(Boolean))]
     return distinct.length > 1 ? distinct : distinct[0]
   }
+  /** Delete the new secret after a failed save. The node refuses if the webhook was saved after all. */
+  const deleteNewSecret = async () => {
+    const secret = newSecret.current
+    if (!secret.name) return
+    await send("DELETE", apiPath("secrets", secret.name), undefined).then(
+      () => (secret.name = ""),
+      () => {},
+    )
+  }
   const save = async () => {
     setProblems(new Map())
     try {
@@ -82,6 +91,7 @@ function Content({
         body,
       )
     } catch (error) {
+      if (!(error instanceof ApprovalRequired)) await deleteNewSecret() // A pending request needs the secret.
       setProblems(explainSaveError(error as Problem, !saved))
       throw error
     }

@@ -78,12 +78,11 @@ export interface Delivery {
   inputs?: Record<string, Json> | null
 }
 
-/** A temporary URL that captures one request. */
+/** A temporary URL that captures its latest request. */
 export interface WebhookTest {
   id: string
   url: string
   request: HttpRequest | null
-  inputs: Record<string, Json> | null
 }
 
 export const methodsOf = ({ methods }: Pick<WebhookDefinition, "methods">) => methods ?? ["POST"]

@@ -6,7 +6,7 @@ import { useEffect, useMemo, useRef, useState } from "react"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
 import type { StepRunDisplay } from "../../../graph/StepNode"
 import { triggerElements } from "../../../graph/TriggerNode"
-import { useTriggerBoxes } from "../../../graph/useTriggerBoxes"
+import type { TriggerBoxes } from "../../../graph/useTriggerBoxes"
 import { IfPermitted } from "../../../session"
 import { stepMarkersOf } from "../../../components/Findings"
 import type { EditorState } from "../editorContext"
@@ -28,11 +28,14 @@ interface EditorCanvasProps {
   look: (step: string) => StepRunDisplay | undefined
   /** Opens the dialog that saves a new workflow, so that a trigger can be added to it. */
   onSave: () => void
+  triggers: TriggerBoxes
+  /** Called when a captured request has replaced the sample inputs. */
+  onCaptured: () => void
 }
 
 const NO_ELEMENTS: FlowElements = { nodes: [], edges: [] }
 
-export function EditorCanvas({ editing, steps, look, onSave }: EditorCanvasProps) {
+export function EditorCanvas({ editing, steps, look, triggers, onSave, onCaptured }: EditorCanvasProps) {
   const { graph, types, verdict } = editing
   const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
@@ -47,7 +50,6 @@ export function EditorCanvas({ editing, steps, look, onSave }: EditorCanvasProps
     [displayed, look, issues],
   )
   useEffect(() => void (last.current = elements), [elements])
-  const triggers = useTriggerBoxes(editing.editHistory.base?.id ?? null)
   const { nodes, edges } = useMemo((): FlowElements => {
     const stepNodes = elements.nodes.filter(({ type }) => type === "step")
     const added = triggerElements(triggers.boxes, stepNodes, elements.edges)
@@ -88,7 +90,7 @@ export function EditorCanvas({ editing, steps, look, onSave }: EditorCanvasProps
           <button onClick={() => steps.setGathering(false)}>Done selecting</button>
         ) : (
           <IfPermitted may="workflows:write">
-            <TriggerButtons editing={editing} triggers={triggers} onSave={onSave} />
+            <TriggerButtons {...{ editing, triggers, onSave, onCaptured }} />
           </IfPermitted>
         )}
       </div>

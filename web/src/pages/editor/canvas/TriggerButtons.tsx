@@ -5,7 +5,8 @@ import { lazy, Suspense, useState } from "react"
 import { Dialog, showToast } from "../../../components/basics"
 import type { TriggerBoxes } from "../../../graph/useTriggerBoxes"
 import type { EditorState } from "../editorContext"
-import { pinnedValues, pinSizeError, type SampleValues, withPinned } from "../test-runs/samples"
+import type { HttpRequest } from "../../../triggers/webhooks/types"
+import { pinSizeError, withCapturedRequest } from "../test-runs/samples"
 
 const ListenDialog = lazy(() => import("../../../triggers/ListenDialog"))
 
@@ -13,10 +14,11 @@ interface TriggerButtonsProps {
   editing: EditorState
   triggers: TriggerBoxes
   onSave: () => void
+  onCaptured: () => void
 }
 
-export function TriggerButtons({ editing, triggers, onSave }: TriggerButtonsProps) {
-  const { editHistory, graph, verdict, change } = editing
+export function TriggerButtons({ editing, triggers, onSave, onCaptured }: TriggerButtonsProps) {
+  const { editHistory, graph, definition, verdict, change } = editing
   const [dialog, setDialog] = useState<"unsaved" | "listen">()
   const close = () => setDialog(undefined)
   const saveProblem = !graph.steps.length
@@ -28,11 +30,11 @@ export function TriggerButtons({ editing, triggers, onSave }: TriggerButtonsProp
     close()
     onSave()
   }
-  const storeSample = (captured: SampleValues) => {
-    const inputs = { ...pinnedValues(graph.rest, "inputs"), ...captured }
-    const error = pinSizeError(inputs)
+  const storeSample = (request: HttpRequest) => {
+    const error = pinSizeError({ ...request })
     if (error) return showToast(error, { bad: true })
-    change("", (before) => ({ ...before, rest: withPinned(before.rest, "inputs", inputs) }))
+    change("", (before) => ({ ...before, rest: withCapturedRequest(before.rest, request) }))
+    onCaptured()
     showToast("Sample inputs updated. Open a step to drag their fields into its settings.")
   }
   return (
@@ -59,7 +61,12 @@ export function TriggerButtons({ editing, triggers, onSave }: TriggerButtonsProp
       )}
       {dialog === "listen" && (
         <Suspense>
-          <ListenDialog webhook={triggers.webhook} onSample={storeSample} onClose={close} />
+          <ListenDialog
+            draft={definition}
+            trigger={triggers.webhook}
+            onSample={storeSample}
+            onClose={close}
+          />
         </Suspense>
       )}
     </>

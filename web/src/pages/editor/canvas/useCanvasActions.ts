@@ -6,12 +6,13 @@ import type { Definition, Problem } from "../../../api"
 import { allEdgesOf, finallyOf } from "../../../graph/handlers"
 import { type Box, findFreePosition, autoLayout, type Point } from "../../../graph/layout"
 import { showToast } from "../../../components/basics"
-import { takePendingFile, readWorkflowFile, parseWorkflowText } from "../../../components/workflowFiles"
-import { tryDecodeText } from "../../../components/textDecoding"
+import { takePendingFile, readWorkflowText, parseWorkflowText } from "../../../components/workflowFiles"
 import type { ValidationIssue } from "../../../components/useValidation"
 import { definitionOf, toEditorGraph, withPositions } from "../editorGraph"
 import type { EditorState } from "../editorContext"
 import { importFile, isForeign } from "../importers/foreignFormats"
+import { withPlaceholderMessages } from "../importers/placeholders"
+import type { DraftSession } from "../drafts/draftSession"
 import { useImport } from "../importers/useImport"
 import { initialDataOf } from "../steps/catalogue"
 import { normalizeForCanvas } from "../editHistory"
@@ -29,7 +30,10 @@ export type CanvasActions = ReturnType<typeof useCanvasActions>
 
 const TOO_MANY_NOTES = `A workflow can have at most ${NOTES_MAX} notes. Delete a note or edit an existing one.`
 
-export function useCanvasActions({ graph, definition, level, types, change }: EditorState) {
+export function useCanvasActions(
+  { graph, definition, level, types, change }: EditorState,
+  session: DraftSession,
+) {
   const { screenToFlowPosition } = useReactFlow()
   const canvas = useRef<HTMLDivElement>(null)
   const present = useRef(graph)
@@ -40,7 +44,7 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
   const [isGathering, setGathering] = useState(false)
   const [fits, setFits] = useState(0)
   const showAll = () => setFits((before) => before + 1)
-  const lastImport = useImport(definition)
+  const lastImport = useImport(definition, session)
 
   const visibleArea = (): Box => {
     const { left, right, top, bottom } = canvas.current!.getBoundingClientRect()
@@ -152,22 +156,22 @@ export function useCanvasActions({ graph, definition, level, types, change }: Ed
     showAll()
   }
   /** Convert a file from another engine, and return its main workflow. */
-  const convertFile = async (file: File) => {
-    const found = await importFile(file)
-    lastImport.setImport({ ...found, name: file.name })
-    return { definition: normalizeForCanvas(Object.values(found.workflows)[0]), warnings: [] }
+  const convertFile = async (name: string, text: string) => {
+    const found = await importFile(name, text)
+    const definition = normalizeForCanvas(Object.values(found.workflows)[0])
+    lastImport.setImport({ ...found, name, constructs: withPlaceholderMessages(found) })
+    return { definition, warnings: [] }
   }
   const open = async (chosenFile: File) => {
     try {
-      const text = tryDecodeText(new Uint8Array(await chosenFile.arrayBuffer()))
-      const opened = await (text && isForeign(text, chosenFile.name) ? convertFile : readWorkflowFile)(
-        chosenFile,
-      )
+      const [{ name }, text] = [chosenFile, await readWorkflowText(chosenFile)]
+      const opened = await (isForeign(text, name) ? convertFile(name, text) : parseWorkflowText(text))
       const openedGraph = toEditorGraph(opened.definition)
       change("", () => openedGraph, opened.warnings)
       showAll()
     } catch (error) {
-      showToast(`Could not open ${chosenFile.name}: ${(error as Error).message}`, { bad: true })
+      const problem = error as Problem
+      showToast(`Could not open ${chosenFile.name}: ${problem.message}`, { bad: true, problem })
     }
   }
   useEffect(() => {

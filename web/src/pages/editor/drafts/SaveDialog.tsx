@@ -64,7 +64,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
   const isSameWorkflow = base?.id === id
   const [mergesStaged, setMergesStaged] = useState<boolean>()
   const [chosenMode, setMode] = useState<ReleaseMode>()
-  const { data, error, reload } = useQuery<RemoteVersions>(isSameWorkflow ? apiPath("workflows", id) : null, {
+  const { data, error } = useQuery<RemoteVersions>(isSameWorkflow ? apiPath("workflows", id) : null, {
     by: fetchRemoteVersions,
   })
   const isDeleted = error?.status === 404
@@ -83,7 +83,7 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
   const includesPins = chosenPins ?? !hasNewPins
   const withChosenPins = (one: Definition): Definition =>
     includesPins ? one : { ...withoutPins(one), ...(hasNewPins && savedPins ? { _samples: savedPins } : {}) }
-  const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null, { live: false })
+  const labels = useQuery<Labels>(current ? apiPath("workflows", id, "labels") : null)
   /** Until all cluster members support labels, even a layout change creates a version, which is live immediately. */
   const hasLabels = labels.error?.status !== 409
   const same = [remote?.current, remote?.newest].find(
@@ -147,7 +147,6 @@ export function SaveDialog({ draft, definition, addsTrigger, onRefused, onClose 
       if ((error as Problem).code === "callers_break") callers.reload()
       if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
       const found = planSave(base!, await fetchRemoteVersions(apiPath("workflows", id)), mergesStaged)
-      reload()
       if (!found.theirs || (before && isSameVersion(found.theirs, before))) throw error
       return "" // another user saved first, so the dialog now shows the merge
     }

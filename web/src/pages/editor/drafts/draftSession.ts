@@ -2,7 +2,7 @@
 
 import type { Workflow } from "../../../api"
 import type { DraftServices } from "../../../drafts/userDrafts"
-import { type LocalDraft, type DraftListener, newId } from "../../../drafts/localDraftStore"
+import { type LocalDraft, type DraftListener, newId, REPORT_CHARS_MAX } from "../../../drafts/localDraftStore"
 import { definitionOf } from "../editorGraph"
 import type { EditHistory } from "../editHistory"
 import { deserializeHistory, serializeHistory } from "./historySerialization"
@@ -26,6 +26,8 @@ export class DraftSession {
   id = newId()
   editHistory: EditHistory
   externalChange?: ExternalDraftChange
+  /** The import report as JSON text. It is empty if the user has closed it. */
+  report?: string
   /** The last stored state, or undefined if there is no draft yet. */
   private stored?: Pick<EditHistory, "past" | "future"> & { workflow: string; revision: string; at?: number }
   /** The history that `store` last checked for changes. */
@@ -61,6 +63,12 @@ export class DraftSession {
     this.notify()
   }
 
+  setReport(report: string) {
+    this.report = report
+    if (this.stored) this.storeAgain()
+    this.notify()
+  }
+
   /** Store the draft immediately, unless only the selection has changed. */
   store = () => {
     clearTimeout(this.timer)
@@ -93,7 +101,8 @@ export class DraftSession {
       origin: this.origin,
       from: this.from,
     }
-    localStore.put({ head, workflow, ...serializeHistory(editHistory, definition) })
+    const report = this.report && this.report.length <= REPORT_CHARS_MAX ? this.report : undefined
+    localStore.put({ head, workflow, report, ...serializeHistory(editHistory, definition) })
     sync.changed(this.id, workflow.length)
     this.notify()
   }
@@ -138,7 +147,7 @@ export class DraftSession {
     if (!isOutdated()) return
     const copy = this.draftServices.localStore.copy(this.id)!
     const { revision, at = 0 } = this.stored!
-    if (Date.now() - at < CONCURRENT_WRITE_MS && copy.head.from !== revision) return this.split()
+    if (Date.now() - at < CONCURRENT_WRITE_MS && copy.head.from !== revision) return this.storeAgain()
     const selectedIds = new Set(
       this.editHistory.present.steps.filter(({ selected }) => selected).map(({ id }) => id),
     )
@@ -150,11 +159,12 @@ export class DraftSession {
       this.editHistory = this.seen = { ...editHistory, present: { ...editHistory.present, steps } }
       this.notify()
     } catch {
-      this.split() // an API client has stored something that the canvas cannot show
+      this.storeAgain() // an API client has stored something that the canvas cannot show
     }
   }
 
-  private split() {
+  /** Store the draft even if its history is unchanged. If another tab has changed it, this splits it in two. */
+  private storeAgain() {
     this.stored = { ...this.stored!, workflow: "" }
     this.seen = { ...this.editHistory }
     this.store()
@@ -165,7 +175,7 @@ export class DraftSession {
     const { id, revision, origin } = copy.head
     const workflow = JSON.stringify(definitionOf(editHistory.present))
     this.stored = { past: editHistory.past, future: editHistory.future, workflow, revision }
-    Object.assign(this, { id, origin, from: revision })
+    Object.assign(this, { id, origin, from: revision, report: copy.report })
     return editHistory
   }
 

@@ -7,6 +7,7 @@ import { brief, count } from "../../../format"
 import { Masked } from "../../../masks/Masked"
 import { LanguageVersionContext } from "../../../components/fields/Fields"
 import { JsonView } from "../../../components/JsonView"
+import { renderInlineCode } from "../../../components/inlineCode"
 import { decodeText } from "../../../components/textDecoding"
 import { CodeEditor, type CodeEditorHandle, PATH_MIME_TYPE } from "./CodeEditor"
 import {
@@ -150,7 +151,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
 
   return (
     <div
-      className="field written"
+      className={props.head ? "field written entry" : "field written"}
       onDragOver={(event) =>
         event.dataTransfer.types.includes("Files") ? event.preventDefault() : dropped.onDragOver(event)
       }
@@ -178,7 +179,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
             <FileUp size={12} aria-hidden="true" /> Load file
           </button>
         )}
-        {props.tools}
+        {!props.head && props.tools}
       </div>
       {props.hasFiles && (
         <input
@@ -224,6 +225,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
           }}
         />
       </div>
+      {props.head && <div className="head tools">{props.tools}</div>}
       <div id={`${id}-value`} className="gives" aria-live={isFocused ? "polite" : undefined}>
         {found && !error && <ValuePreview found={found} isOld={found.text !== textToEvaluate} />}
       </div>
@@ -232,7 +234,7 @@ export function ExpressionField(props: ExpressionFieldProps) {
         className={errorText ? "bad" : note || warning ? "wait" : ""}
         role={errorText || note ? "status" : undefined}
       >
-        {errorText || note?.text || warning || props.hint}
+        {errorText ? renderInlineCode(errorText) : note?.text || warning || props.hint}
       </small>
     </div>
   )

@@ -410,9 +410,15 @@ function ObjectList({ label, items, within, value, fieldErrors, onChange }: Obje
   return (
     <fieldset>
       <legend>{label}</legend>
-      {problem && <small className="bad">{problem}</small>}
+      {problem && <small className="bad">{renderInlineCode(problem)}</small>}
       {value.map((item, index) => (
         <div key={index} className="item">
+          <SchemaForm
+            schema={items}
+            within={within}
+            value={item}
+            onChange={(next) => onChange(value.with(index, next))}
+          />
           <button
             className="icon quiet"
             aria-label={`Remove item ${index + 1}`}
@@ -420,12 +426,6 @@ function ObjectList({ label, items, within, value, fieldErrors, onChange }: Obje
           >
             <X size={13} />
           </button>
-          <SchemaForm
-            schema={items}
-            within={within}
-            value={item}
-            onChange={(next) => onChange(value.with(index, next))}
-          />
         </div>
       ))}
       <button onClick={() => onChange([...value, {}])}>

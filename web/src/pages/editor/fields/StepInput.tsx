@@ -9,6 +9,7 @@ import { useRun } from "../test-runs/useRunController"
 import { findRows } from "./lists"
 import { type Path, pathText } from "./paths"
 import { placeholderType } from "./resultPlaceholders"
+import { renderInlineCode } from "../../../components/inlineCode"
 import { FormatSwitch, RowTable } from "./RowTable"
 import { dragPropsFor, rootsOf, StepInputTree } from "./StepInputTree"
 import { type StepScope, useStepValues } from "./stepValues"
@@ -50,7 +51,7 @@ export function StepInput() {
       )}
       {!look && !refusal && <p className="hint">Loading…</p>}
       {look?.cut && <small>Long values are truncated.</small>}
-      {refusal && <small>Could not load the input data: {refusal}</small>}
+      {refusal && <small>Could not load the input data: {renderInlineCode(refusal)}</small>}
     </section>
   )
 }

@@ -3,6 +3,7 @@
 import { ArrowUp, Plus, X } from "lucide-react"
 import { useId, useRef } from "react"
 import type { Json } from "../../../api"
+import { renderInlineCode } from "../../../components/inlineCode"
 import { textOf } from "../../../json"
 import { useEditor } from "../editorContext"
 import { type FieldError, remainingErrors, errorsAt, formatErrors } from "./fieldValues"
@@ -103,14 +104,12 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
                 <div className="field">
                   <div className="head">
                     <span>Default case</span>
-                    {tools}
                   </div>
                 </div>
               ) : (
                 <ExpressionField
                   label={`Condition of case ${index + 1}`}
                   field={field}
-                  tools={tools}
                   syntax="expression"
                   isLine
                   hasFocus={added.current === index}
@@ -134,8 +133,9 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
                     renamePortEdges(target.value || (one.is_default ? "default" : ""))
                   }}
                 />
+                {tools}
               </div>
-              {portError && <small className="bad">{portError}</small>}
+              {portError && <small className="bad">{renderInlineCode(portError)}</small>}
             </div>
           )
         })}
@@ -154,7 +154,7 @@ export function SwitchCases({ label, field, hint, value, onChange, fieldErrors }
           )}
         </div>
       </div>
-      <small className={problem ? "bad" : ""}>{problem || hint}</small>
+      <small className={problem ? "bad" : ""}>{problem ? renderInlineCode(problem) : hint}</small>
     </div>
   )
 }

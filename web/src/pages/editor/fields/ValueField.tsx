@@ -125,13 +125,12 @@ export function ValueField(props: ValueFieldProps) {
     const parts = Array.isArray(value) ? [...value.entries()] : Object.entries(value ?? {})
     const problem = formatErrors(remainingErrors(fieldErrors, parts))
     return (
-      <div className="field" role="group" aria-labelledby={`${id}-label`}>
+      <div className={common.head ? "field entry" : "field"} role="group" aria-labelledby={`${id}-label`}>
         <div className="head">
           <span id={`${id}-label`} className={common.head ? "unseen" : ""}>
             {common.label}
           </span>
-          {common.head}
-          {tools}
+          {common.head || tools}
         </div>
         <Rows
           of={common.label.replace(/ \*$/, "").replace(/^Value of /, "")}
@@ -142,6 +141,7 @@ export function ValueField(props: ValueFieldProps) {
           onChange={(next) => put(next, { isRows: true })}
           {...{ fieldErrors, hasTemplates, holds, depth }}
         />
+        {common.head && <div className="head tools">{tools}</div>}
         <small className={problem ? "bad" : ""}>{problem ? renderInlineCode(problem) : common.hint}</small>
       </div>
     )
@@ -353,7 +353,7 @@ function SelectRow({ label, head, remove, choices, value, problem, onChange }: S
         </select>
         {remove}
       </div>
-      <small className="bad">{problem}</small>
+      <small className="bad">{renderInlineCode(problem)}</small>
     </div>
   )
 }

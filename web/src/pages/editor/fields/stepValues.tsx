@@ -110,13 +110,15 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
   const dependencies = useStableArray<unknown>([
     step,
     node.type,
-    JSON.stringify(source),
+    JSON.stringify({ ...source, inputs: undefined }),
+    source.inputs,
     graph.rest,
     ...graph.steps.map(({ id, data }) => id !== step && data.node),
     ...graph.edges.flatMap((edge) => [edge.source, edge.target, edge.sourceHandle]),
   ])
   const request = useRef({})
-  request.current = { workflow: definition, step, execution: source.execution, item: source.item }
+  const { execution, item, inputs } = source
+  request.current = { workflow: definition, step, execution, item, inputs }
 
   const [loaded, setLoaded] = useState<{ look?: StepScope; refusal: string }>({ refusal: "" })
   const isFirst = useRef(true)
@@ -144,7 +146,7 @@ export function StepValuesProvider({ node, children }: { node: WorkflowNode; chi
   const isOwn = types.some((type) => type.name === node.type && "schema" in type)
   const readsSecrets = level === 2 && (node.type === "http" || node.type === "task" || isOwn)
   const { data: stored } = useQuery<{ secrets: { name: string }[] }>(readsSecrets ? "/v1/secrets" : null, {
-    live: false,
+    gap_ms: 3000,
   })
   const [hands] = useState<StepValuesState["hands"]>({})
   const evaluate = useMemo(

@@ -5,14 +5,17 @@ import { useState } from "react"
 import { save } from "../../../files"
 import { count } from "../../../format"
 import { renderInlineCode, More } from "../../../components/basics"
+import { ActionButton } from "../../../components/Confirmation"
+import { pageThatAdds } from "../../../components/remedies"
 import { zipOf } from "../../../components/zip"
-import { href } from "../../../route"
 import { withSelection } from "../canvas/selection"
 import type { CanvasActions } from "../canvas/useCanvasActions"
 import { toEditorGraph } from "../editorGraph"
 import { useEditor } from "../editorContext"
 import { normalizeForCanvas } from "../editHistory"
 import type { Construct } from "./foreignFormats"
+import { isResolved } from "./placeholders"
+import { usePrerequisites } from "./usePrerequisites"
 import "./report.css"
 
 const ROWS_MAX = 500
@@ -23,22 +26,18 @@ const ENGINE_NAMES: Record<string, string> = {
   node_red: "Node-RED",
   airflow: "Airflow",
 }
-const PAGE_BY_KIND: Record<string, string> = {
-  package: "integrations",
-  connection: "connections",
-  schedule: "triggers",
-  trigger: "triggers",
-}
-const VERDICTS: [Construct["verdict"], look: string, words: string][] = [
+const VERDICTS: [Construct["verdict"] | "resolved", look: string, words: string][] = [
   ["not_carried_over", "is-failed", "not carried over"],
   ["different", "is-waiting", "different"],
+  ["resolved", "is-completed", "resolved"],
   ["same", "is-completed", "the same"],
 ]
 
 export function ImportReport({ steps: { lastImport, showAll } }: { steps: CanvasActions }) {
   const { definition, change, choose } = useEditor()
   const [isOpen, setOpen] = useState(true)
-  const { found, openId, setImport } = lastImport
+  const { found, openId, isTooLarge, setImport } = lastImport
+  const exists = usePrerequisites(found?.to_make ?? [])
   if (!found) return null
   const workflows = openId ? { ...found.workflows, [openId]: definition } : found.workflows
   const [ids, files] = [Object.keys(workflows), Object.keys(found.files)]
@@ -57,7 +56,9 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
   }
   const groups = VERDICTS.map(([verdict, look, words]) => ({
     ...{ look, words },
-    constructs: found.constructs.filter((one) => one.verdict === verdict),
+    constructs: found.constructs.filter(
+      (one) => (isResolved(one, workflows) ? "resolved" : one.verdict) === verdict,
+    ),
   })).filter(({ constructs }) => constructs.length)
   const rows = groups.flatMap(({ constructs, ...group }) => constructs.map((one) => ({ ...one, ...group })))
   return (
@@ -80,9 +81,24 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
           >
             {isOpen ? <ChevronDown size={16} /> : <ChevronUp size={16} />}
           </button>
-          <button className="icon quiet" aria-label="Close report" onClick={() => setImport(undefined)}>
+          <ActionButton
+            className="icon quiet"
+            aria-label="Close report"
+            work={async () => setImport(undefined)}
+            done="Report discarded"
+            confirm={{
+              title: "Discard the import report?",
+              button: "Discard report",
+              children: (
+                <p>
+                  The report is deleted, with any other workflows and files of the import that you have not
+                  saved or downloaded. The workflow on the canvas is not affected.
+                </p>
+              ),
+            }}
+          >
             <X size={15} />
-          </button>
+          </ActionButton>
         </div>
       </header>
       {isOpen && (
@@ -108,18 +124,27 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
               </small>
             </div>
           )}
+          {isTooLarge && (
+            <p className="note wait">
+              This report is too large to store with the draft, so a reload discards it.
+            </p>
+          )}
           <table className="plain">
             <tbody>
-              {found.to_make.slice(0, ROWS_MAX).map(({ kind, name, about, type }) => (
-                <tr key={`${kind} ${name}`}>
-                  <td className="wait">needs setup</td>
-                  <th scope="row">
-                    {PAGE_BY_KIND[kind] ? <a href={href([PAGE_BY_KIND[kind]])}>{name}</a> : name}{" "}
-                    <small>{[kind, type].filter(Boolean).join(": ")}</small>
-                  </th>
-                  <td>{renderInlineCode(about)}</td>
-                </tr>
-              ))}
+              {found.to_make.slice(0, ROWS_MAX).map((needed) => {
+                const { kind, name, about, type } = needed
+                const page = !exists(needed) && pageThatAdds(kind, name, type)
+                return (
+                  <tr key={`${kind} ${name}`}>
+                    {exists(needed) ? <td>set up</td> : <td className="wait">needs setup</td>}
+                    <th scope="row">
+                      {page ? <a href={page}>{name}</a> : name}{" "}
+                      <small>{[kind, type].filter(Boolean).join(": ")}</small>
+                    </th>
+                    <td>{renderInlineCode(about)}</td>
+                  </tr>
+                )
+              })}
               {rows.slice(0, ROWS_MAX).map(({ name, kind, how, workflow, steps, look, words }, index) => (
                 <tr key={index}>
                   <td>
@@ -141,7 +166,11 @@ export function ImportReport({ steps: { lastImport, showAll } }: { steps: Canvas
                       {workflow && workflow !== openId && `, in ${workflow}`}
                     </small>
                   </th>
-                  <td>{renderInlineCode(how ?? "")}</td>
+                  <td>
+                    {words === "resolved"
+                      ? "Its placeholder was replaced or deleted."
+                      : renderInlineCode(how ?? "")}
+                  </td>
                 </tr>
               ))}
             </tbody>

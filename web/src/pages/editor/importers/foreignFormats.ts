@@ -10,6 +10,15 @@ export interface Construct {
   how?: string
   workflow?: string
   steps?: string[]
+  /** The messages of its placeholder steps at the time of the import. */
+  placeholders?: string[]
+}
+
+export interface Prerequisite {
+  kind: string
+  name: string
+  about: string
+  type?: string
 }
 
 export interface ImportResult {
@@ -17,7 +26,7 @@ export interface ImportResult {
   /** The converted workflows by ID, with the main one first. */
   workflows: Record<string, Definition>
   constructs: Construct[]
-  to_make: { kind: string; name: string; about: string; type?: string }[]
+  to_make: Prerequisite[]
   files: Record<string, string>
 }
 
@@ -45,9 +54,9 @@ export function isForeign(text: string, name: string): boolean {
   }
 }
 
-/** Convert a file on the server. Throws if the server rejects it. */
-export async function importFile(file: File): Promise<ImportResult> {
-  const init = { method: "POST", headers: { "Content-Type": "application/octet-stream" }, body: file }
-  const response = await apiFetch(`/v1/imports?${new URLSearchParams({ name: file.name })}`, init)
+/** Convert the text of a file on the server. Throws if the server rejects it. */
+export async function importFile(name: string, text: string): Promise<ImportResult> {
+  const init = { method: "POST", headers: { "Content-Type": "application/octet-stream" }, body: text }
+  const response = await apiFetch(`/v1/imports?${new URLSearchParams({ name })}`, init)
   return fromJson(await response.text()) as unknown as ImportResult
 }

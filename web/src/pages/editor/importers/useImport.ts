@@ -1,13 +1,15 @@
 /**
- * Remembers the last import, with the user's edits to its workflows.
+ * Stores the report of an import with its draft, including the user's edits to its other workflows.
  *
- * It outlives the editor, because saving one of the workflows leaves that page. It is dropped when the report or the
- * tab is closed.
+ * The last report also outlives the editor, because saving one of its workflows ends the draft and leaves the page.
  */
 
-import { useState } from "react"
+import { useEffect, useMemo, useSyncExternalStore } from "react"
 import type { Definition } from "../../../api"
-import { useDraftServices } from "../../../drafts/userDrafts"
+import { REPORT_CHARS_MAX } from "../../../drafts/localDraftStore"
+import { fromJson } from "../../../json"
+import type { DraftSession } from "../drafts/draftSession"
+import { normalizeForCanvas } from "../editHistory"
 import type { ImportResult } from "./foreignFormats"
 
 export interface FileImport extends ImportResult {
@@ -15,20 +17,49 @@ export interface FileImport extends ImportResult {
   name: string
 }
 
-let lastImport: { owner: string; of: FileImport } | undefined
+let lastReport: { owner: string; text: string } | undefined
 
-export function useImport(definition: Definition) {
-  const { owner } = useDraftServices().localStore
-  const [known, setKnown] = useState(lastImport?.owner === owner ? lastImport.of : undefined)
+const areTexts = (values: unknown[]) => values.every((value) => typeof value === "string")
+
+/** Parse a stored report. Return undefined if it is invalid, because API clients can store any draft. */
+export function parseReport(text: string | undefined): FileImport | undefined {
+  if (!text) return undefined
+  try {
+    const found = fromJson(text) as unknown as FileImport
+    Object.values(found.workflows).forEach(normalizeForCanvas)
+    const texts = [
+      ...[found.name, found.engine, ...Object.values(found.files)],
+      ...found.to_make.flatMap(Object.values),
+      ...found.constructs.flatMap((one) => Object.values(one).flat()),
+    ]
+    return areTexts(texts) ? found : undefined
+  } catch {
+    return undefined
+  }
+}
+
+export function useImport(definition: Definition, session: DraftSession) {
+  const { owner } = session.draftServices.localStore
+  const own = useSyncExternalStore(session.subscribe, () => session.report)
+  const text = own || (lastReport?.owner === owner ? lastReport.text : undefined)
+  const known = useMemo(() => parseReport(text), [text])
   const setImport = (next: FileImport | undefined) => {
-    lastImport = next && { owner, of: next }
-    setKnown(next)
+    lastReport = next && { owner, text: JSON.stringify(next) }
+    session.setReport(lastReport?.text ?? "")
   }
   const id = definition.workflow_id ?? ""
   const openId = known && Object.hasOwn(known.workflows, id) ? id : undefined
-  /**
-   * `found` is undefined while the canvas shows an unrelated workflow. `openId` is the ID of the imported one that it
-   * shows.
-   */
-  return { found: openId || !definition.nodes?.length ? known : undefined, openId, setImport }
+  useEffect(() => {
+    if (!openId) return
+    lastReport = { owner, text: text! }
+    if (!own) session.setReport(text!)
+  }, [openId, text, own])
+  return {
+    /** The report, or undefined while the canvas shows an unrelated workflow. */
+    found: openId || !definition.nodes?.length ? known : undefined,
+    /** The ID of the imported workflow that the canvas shows. */
+    openId,
+    isTooLarge: (text?.length ?? 0) > REPORT_CHARS_MAX,
+    setImport,
+  }
 }

@@ -169,21 +169,21 @@ interface PaletteItemProps {
 function PaletteItem({ id, type: { name, does, package: from }, isActive, onAdd }: PaletteItemProps) {
   const Icon = from ? appearanceOf(from).Icon : iconOf(name)
   return (
-    <button
-      type="button"
-      id={id}
-      className={isActive ? "quiet step-offer is-active" : "quiet step-offer"}
-      tabIndex={-1} // reached with the arrow keys
-      draggable
-      aria-label={words(name)}
-      aria-describedby={`${id}-does`}
-      title={does.replaceAll("`", "")}
-      onDragStart={(event) => event.dataTransfer.setData(STEP_MIME_TYPE, name)}
-      onClick={() => onAdd(name)}
-    >
-      <Icon size={14} aria-hidden="true" />
-      <span>{words(name)}</span>
+    <div className={isActive ? "step-offer is-active" : "step-offer"}>
+      <button
+        type="button"
+        id={id}
+        tabIndex={-1} // reached with the arrow keys
+        draggable
+        aria-describedby={`${id}-does`}
+        title={does.replaceAll("`", "")}
+        onDragStart={(event) => event.dataTransfer.setData(STEP_MIME_TYPE, name)}
+        onClick={() => onAdd(name)}
+      >
+        <Icon size={14} aria-hidden="true" />
+        <span>{words(name)}</span>
+      </button>
       <small id={`${id}-does`}>{renderInlineCode(does)}</small>
-    </button>
+    </div>
   )
 }

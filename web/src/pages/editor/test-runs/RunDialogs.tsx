@@ -6,12 +6,20 @@ import { formatUtcTime, formatTime, shortId } from "../../../format"
 import { sendable } from "../../../json"
 import { useQuery } from "../../../live"
 import { renderInlineCode, Dialog, ProblemNote, StatusMark } from "../../../components/basics"
+import { ConfirmDialog } from "../../../components/Confirmation"
 import { JsonField } from "../../../components/fields/Fields"
 import { Form } from "../../../components/Form"
 import { InputFields } from "../../../components/StartDialog"
 import { useEditor } from "../editorContext"
 import { hasRunAny } from "./outcomes"
-import { pinnedValues, pinPrivacyError, pinSizeError, withPinned, withPinnedResult } from "./samples"
+import {
+  capturedRequest,
+  pinnedValues,
+  pinPrivacyError,
+  pinSizeError,
+  withPinnedInputs,
+  withPinnedResult,
+} from "./samples"
 import { useRun, type RunRequest } from "./useRunController"
 
 export function RunDialogs() {
@@ -58,7 +66,7 @@ function InputsDialog({ runRequest, onClose }: RunDialogProps) {
     if (isPinned || wasPinned)
       change("inputs", (before) => ({
         ...before,
-        rest: withPinned(before.rest, "inputs", isPinned ? given : {}),
+        rest: withPinnedInputs(before.rest, isPinned ? given : {}),
       }))
     await startRun({ ...runRequest, inputs: given }).catch((problem: Problem) => {
       setInputErrors(problem.places)
@@ -73,6 +81,19 @@ function InputsDialog({ runRequest, onClose }: RunDialogProps) {
           <p className="note wait">
             These are the inputs of execution {shortId(foreign)}, which was started outside the editor.
             Running the workflow will repeat its writes to external systems.
+          </p>
+        )}
+        {capturedRequest(definition) && (
+          <p className="note">
+            These inputs come from the captured webhook request. Changes apply only to this run, unless you
+            pin them.{" "}
+            <button
+              type="button"
+              className="link"
+              onClick={() => change("", (before) => ({ ...before, rest: withPinnedInputs(before.rest, {}) }))}
+            >
+              Remove the request
+            </button>
           </p>
         )}
         {masked.length > 0 && <p className="note">Masked inputs are not filled in: {masked.join(", ")}.</p>}
@@ -108,46 +129,43 @@ function ConfirmWritesDialog({ runRequest, steps, onClose }: RunDialogProps & { 
     return ""
   }
   return (
-    <Dialog title={isAgain ? "Repeat these writes?" : "Allow these writes?"} onClose={onClose}>
-      <Form work={send} onDone={onClose}>
-        <p>
-          These steps may change data in external systems, and the editor cannot undo that. Nothing has been
-          sent yet.
+    <ConfirmDialog
+      title={isAgain ? "Repeat these writes?" : "Allow these writes?"}
+      button="Allow and run"
+      work={send}
+      onClose={onClose}
+    >
+      <p>
+        These steps may change data in external systems, and the editor cannot undo that. Nothing has been
+        sent yet.
+      </p>
+      {runRequest.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
+        <p className="note wait">
+          The previous run has not ended and may make the same writes. Cancel it first to avoid duplicates.
         </p>
-        {runRequest.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
-          <p className="note wait">
-            The previous run has not ended and may make the same writes. Cancel it first to avoid duplicates.
-          </p>
-        )}
-        {runRequest.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
-          <p className="note wait">
-            An earlier run may have made the same writes, possibly in a step with a different ID.
-          </p>
-        )}
-        <ul className="asked">
-          {steps.map(({ path, message }) => (
-            <li key={path}>
-              <span>
-                <b>{path}</b> {renderInlineCode(message)}
-              </span>
-              <button
-                type="button"
-                aria-label={`Mock output of ${path}`}
-                onClick={() => setRunPrompt({ about: "pin", step: path, then: runRequest })}
-              >
-                Mock output…
-              </button>
-            </li>
-          ))}
-        </ul>
-        <footer>
-          <button type="button" onClick={onClose}>
-            Cancel
-          </button>
-          <button className="danger">Allow and run</button>
-        </footer>
-      </Form>
-    </Dialog>
+      )}
+      {runRequest.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
+        <p className="note wait">
+          An earlier run may have made the same writes, possibly in a step with a different ID.
+        </p>
+      )}
+      <ul className="asked">
+        {steps.map(({ path, message }) => (
+          <li key={path}>
+            <span>
+              <b>{path}</b> {renderInlineCode(message)}
+            </span>
+            <button
+              type="button"
+              aria-label={`Mock output of ${path}`}
+              onClick={() => setRunPrompt({ about: "pin", step: path, then: runRequest })}
+            >
+              Mock output…
+            </button>
+          </li>
+        ))}
+      </ul>
+    </ConfirmDialog>
   )
 }
 
@@ -241,7 +259,7 @@ function SourceDialog({ onClose }: { onClose: () => void }) {
     ...(text.trim() && { text: text.trim() }),
   })
   const { data, error } = useQuery<{ executions: ExecutionSummary[] }>(`/v1/executions?${query}`, {
-    live: false,
+    gap_ms: 2000,
   })
   const found = data?.executions
     .filter(({ tags }) => (tags.trial ?? "*") === "*")

@@ -1,13 +1,14 @@
 /** The bar below the canvas: the status of the last run, why it is waiting or has failed, and its result. */
 
 import { Square } from "lucide-react"
-import { useEffect } from "react"
-import { apiPath, ENDED, type Execution } from "../../../api"
+import { type ReactNode, useEffect } from "react"
+import { apiPath, ENDED, type Execution, post } from "../../../api"
 import { brief, executionDuration, pluralize } from "../../../format"
 import { useQuery } from "../../../live"
 import { Masked } from "../../../masks/Masked"
 import { ShowButton } from "../../../masks/RevealScope"
 import { ExecutionId, Collapsible, StatusMark } from "../../../components/basics"
+import { ActionButton } from "../../../components/Confirmation"
 import { JsonView } from "../../../components/JsonView"
 import { href } from "../../../route"
 import { IfPermitted } from "../../../session"
@@ -18,21 +19,23 @@ import { useRun } from "./useRunController"
 
 export function RunStatusBar() {
   const { choose, editHistory } = useEditor()
-  const { runs, isLive, stop, earlier, setRunPrompt } = useRun()
+  const { runs, live, earlier, setRunPrompt } = useRun()
   const [run] = runs
   const otherRunButton = (
     <button className="quiet" onClick={() => setRunPrompt({ about: "source" })}>
       Load execution data…
     </button>
   )
+  const earlierRuns = earlier.map((one) => <EarlierRun key={one} id={one} />)
   if (!run)
     return (
-      editHistory.base && (
+      (editHistory.base || earlier.length > 0) && (
         <section className="run-line" aria-label="Last run">
           <p className="line">
             <span className="hint">No test runs yet</span>
             <span className="end">{otherRunButton}</span>
           </p>
+          {earlierRuns}
         </section>
       )
     )
@@ -56,20 +59,16 @@ export function RunStatusBar() {
         <ExecutionId id={id} href={href(["executions", id])} />
         <span className="end">
           <ShowButton />
-          {isLive && (
-            <IfPermitted may="executions:operate">
-              <button onClick={() => void stop()}>
-                <Square size={12} aria-hidden="true" /> Cancel
-              </button>
-            </IfPermitted>
+          {live.length > 0 && (
+            <CancelButton ids={live}>
+              <Square size={12} aria-hidden="true" /> Cancel
+            </CancelButton>
           )}
           {otherRunButton}
         </span>
       </p>
       <Diagnosis execution={execution} onChoose={choose} />
-      {earlier.map((one) => (
-        <EarlierRun key={one} id={one} />
-      ))}
+      {earlierRuns}
       {status === "completed" && !step && (
         <Collapsible
           title={
@@ -88,9 +87,29 @@ export function RunStatusBar() {
   )
 }
 
+const CancelButton = ({ ids, ...props }: { ids: string[]; className?: string; children: ReactNode }) => (
+  <IfPermitted may="executions:operate">
+    <ActionButton
+      {...props}
+      work={() =>
+        Promise.all(ids.map((id) => post(apiPath("executions", id, "cancel"), { reason: "from the editor" })))
+      }
+      done="Cancelling"
+      confirm={{
+        title: "Cancel this run?",
+        button: "Cancel run",
+        dismiss: "Keep running",
+        children: (
+          <p>The run stops, and its compensation steps run if it has any. Other writes are not undone.</p>
+        ),
+      }}
+    />
+  </IfPermitted>
+)
+
 /** A row for an earlier run that the canvas no longer shows. It disappears when that run ends. */
 function EarlierRun({ id }: { id: string }) {
-  const { stop, forget } = useRun()
+  const { forget } = useRun()
   const { data } = useQuery<Execution>(apiPath("executions", id), { gap_ms: 1000 })
   const hasEnded = !!data && ENDED.has(data.status)
   useEffect(() => {
@@ -101,11 +120,9 @@ function EarlierRun({ id }: { id: string }) {
     <p className="line">
       <span className="hint">An earlier test run is still active:</span>
       <ExecutionId id={id} href={href(["executions", id])} />
-      <IfPermitted may="executions:operate">
-        <button className="link" onClick={() => void stop([id])}>
-          Cancel earlier run
-        </button>
-      </IfPermitted>
+      <CancelButton ids={[id]} className="link">
+        Cancel earlier run
+      </CancelButton>
     </p>
   )
 }

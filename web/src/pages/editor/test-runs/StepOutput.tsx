@@ -5,6 +5,8 @@ import { useMemo, useState } from "react"
 import type { Json } from "../../../api"
 import { duration } from "../../../format"
 import { sendable } from "../../../json"
+import { RemedyLink } from "../../../components/Findings"
+import { splitRemedy } from "../../../components/remedies"
 import { Masked } from "../../../masks/Masked"
 import { showToast, StatusMark } from "../../../components/basics"
 import { JsonView } from "../../../components/JsonView"
@@ -76,7 +78,7 @@ export function StepOutput({ step }: { step: string }) {
               For <Masked text={outcome.error.item} />:{" "}
             </>
           )}
-          <Masked text={outcome.error.message} /> <small>{outcome.error.code}</small>
+          <ErrorMessage {...splitRemedy(outcome.error.message)} /> <small>{outcome.error.code}</small>
         </p>
       )}
       {value !== undefined && (
@@ -140,3 +142,18 @@ function OutputValue({ value, isJson, name }: { value: Json; isJson: boolean; na
     </section>
   )
 }
+
+const ErrorMessage = ({ message, remedy }: ReturnType<typeof splitRemedy>) => (
+  <>
+    {message.split(/`([^`]+)`/).map((part, index) =>
+      index % 2 ? (
+        <code key={index}>
+          <Masked text={part} />
+        </code>
+      ) : (
+        <Masked key={index} text={part} />
+      ),
+    )}{" "}
+    <RemedyLink remedy={remedy} />
+  </>
+)

@@ -5,10 +5,11 @@ import { findNested } from "../../../files"
 import { bytes } from "../../../format"
 import { isStored } from "../../../json"
 import { hasMasks } from "../../../masks/dataClasses"
+import type { HttpRequest } from "../../../triggers/webhooks/types"
 import type { StepOutcome } from "./outcomes"
 
 export type SampleValues = Record<string, Json>
-type SampleKind = "inputs" | "results"
+type SampleKind = "inputs" | "results" | "webhook"
 
 /** The size limit of one pinned value. A draft's 1 MiB must also hold the workflow and its undo history. */
 export const PINNED_BYTES_MAX = 256 * 1024
@@ -27,6 +28,18 @@ export function withPinned(definition: Definition, kind: SampleKind, values: Sam
   if (Object.keys(values).length) samples[kind] = values
   return Object.keys(samples).length ? { ...others, _samples: samples } : others
 }
+
+/** Return the captured webhook request. The node computes the inputs of each test run from it. */
+export const capturedRequest = (definition: Definition) =>
+  pinnedValues(definition, "webhook").request as unknown as HttpRequest | undefined
+
+/** Replace the pinned inputs and the captured request with a new request. */
+export const withCapturedRequest = (definition: Definition, request: HttpRequest) =>
+  withPinned(withPinned(definition, "inputs", {}), "webhook", { request: { ...request } })
+
+/** Replace the pinned inputs and the captured request with new inputs. */
+export const withPinnedInputs = (definition: Definition, inputs: SampleValues) =>
+  withPinned(withPinned(definition, "webhook", {}), "inputs", inputs)
 
 /** Pin the result of a step, or unpin it if `value` is undefined. */
 export function withPinnedResult(definition: Definition, step: string, value: Json | undefined): Definition {

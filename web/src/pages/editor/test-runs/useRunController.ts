@@ -1,15 +1,7 @@
 /** Starts runs, test runs and reruns from the editor, and tracks their prompts and results. */
 
 import { createContext, use, useCallback, useMemo, useRef, useState } from "react"
-import {
-  apiPath,
-  type Definition,
-  ENDED,
-  type Execution,
-  type ProblemLocation,
-  post,
-  Problem,
-} from "../../../api"
+import { type Definition, ENDED, type Execution, type ProblemLocation, post, Problem } from "../../../api"
 import { uploadFilesIfLarge } from "../../../files"
 import { brief } from "../../../format"
 import { portTaken } from "../../../graph/FlowEdge"
@@ -20,9 +12,11 @@ import { useHide, useReader } from "../../../masks/RevealScope"
 import { runWithToast } from "../../../components/basics"
 import { inputsOf } from "../../../components/fields/Fields"
 import { useIdempotencyKey } from "../../../components/Form"
+import type { Trigger } from "../../../triggers/useWorkflowTriggers"
+import { fetchRequestInputs, useRequestInputs } from "../../../triggers/webhooks/useRequestInputs"
 import type { SampleSource } from "../editorContext"
 import { isFirstToSend, outcomesOf, findStaleSteps, testedStep } from "./outcomes"
-import { pinnedValues, type SampleValues } from "./samples"
+import { capturedRequest, pinnedValues, type SampleValues } from "./samples"
 import { useRuns } from "./useRuns"
 
 /** A request to run the workflow, test one step, run up to a step, or rerun from a step. */
@@ -47,11 +41,24 @@ const EARLIER_RUNS_MAX = 3
 const readsInputs = ({ language, nodes }: Definition) =>
   language === 2 && /\binputs\s*[.[?}]/.test(JSON.stringify(nodes?.map(({ data }) => data)))
 
-/** Manage the runs of a draft. Steps get the permissions of the workflow `draftOf`, if the user may save it. */
-export function useRunController(draft: string, definition: Definition, first?: string, draftOf?: string) {
+interface RunOptions {
+  /** The execution that the editor was opened with. */
+  first?: string
+  /** The workflow whose permissions the steps get, if the user may save it. */
+  draftOf?: string
+  /** The webhook whose input mapping applies to a captured request. */
+  webhook?: Trigger
+}
+
+/** Manage the runs of a draft. */
+export function useRunController(
+  draft: string,
+  definition: Definition,
+  { first, draftOf, webhook }: RunOptions,
+) {
   const reader = useReader()
   const hide = useHide()
-  const { ids, runs, take, addTestRun } = useRuns(draft, first, reader)
+  const { ids, runs, take, clear, addTestRun } = useRuns(draft, first, reader)
   /** The inputs that were last sent. Classified ones come back masked, and users should not have to retype them. */
   const [typed, setTyped] = useState<SampleValues>({})
   /** The runs that were still active when the next one started. Their approvals are still pending. */
@@ -69,21 +76,31 @@ export function useRunController(draft: string, definition: Definition, first?: 
   const results = pinnedValues(definition, "results")
   const whole = runs.find((run) => !testedStep(run))
   const progress = runs.map(({ execution }) => `${execution.status} ${execution.steps_done}`).join()
+  const request = capturedRequest(definition)
+  const captured = useRequestInputs(request, definition, webhook)
   const source = useMemo(
-    (): SampleSource => ({ execution: ids.length ? ids : undefined, item, progress }),
-    [ids, item, progress],
+    (): SampleSource => ({
+      execution: ids.length ? ids : undefined,
+      inputs: captured.inputs,
+      item,
+      progress,
+    }),
+    [ids, captured.inputs, item, progress],
   )
 
-  const last = Object.entries(sendable(runs[0]?.inputs ?? {}) as SampleValues)
+  const last = Object.entries(sendable((!request && runs[0]?.inputs) || {}) as SampleValues)
   const usable = last.flatMap(([name, value]) =>
     !hasMasks(value) ? [[name, value]] : Object.hasOwn(typed, name) ? [[name, typed[name]]] : [],
   )
-  /** The inputs of the last run, overridden by the pinned inputs. */
-  const inputs: SampleValues = { ...Object.fromEntries(usable), ...pinnedValues(definition, "inputs") }
+  /** The inputs of the captured request, or else those of the last run, overridden by the pinned inputs. */
+  const inputs: SampleValues = captured.inputs ?? {
+    ...Object.fromEntries(usable),
+    ...pinnedValues(definition, "inputs"),
+  }
   /** The names of the last run's inputs whose values only the server has. */
   const masked = last.map(([name]) => name).filter((name) => !Object.hasOwn(inputs, name))
   /** Set if the inputs come from a run outside the editor. They may be real data, so the user must review them. */
-  const foreign = whole?.foreign
+  const foreign = request ? undefined : whole?.foreign
   const declared = inputsOf(definition)
   const lacksInputs = declared.length
     ? declared.some(
@@ -92,10 +109,21 @@ export function useRunController(draft: string, definition: Definition, first?: 
       )
     : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
 
+  const rememberActiveRuns = () => {
+    const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
+    setEarlier((before) => [...new Set([...before, ...own])].slice(-EARLIER_RUNS_MAX))
+  }
+
   /** Send the run request, and throw if the server rejects it. `send` lists the steps that may write. */
   const started = async (runRequest: RunRequest, send: string[] = []): Promise<void> => {
     const isFullRun = runRequest.kind === "run" || runRequest.kind === "correct"
-    const given = runRequest.inputs ?? (runRequest.kind === "run" ? inputs : undefined)
+    const given =
+      runRequest.inputs ??
+      (request
+        ? await fetchRequestInputs(request, definition, webhook)
+        : runRequest.kind === "run"
+          ? inputs
+          : undefined)
     const common = {
       workflow: definition,
       draft_of: draftOf,
@@ -121,8 +149,7 @@ export function useRunController(draft: string, definition: Definition, first?: 
     if (given) setTyped(given)
     starts.current++
     if (!isFullRun) return addTestRun(id, runRequest.step, runRequest.kind === "up to")
-    const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
-    setEarlier((before) => [...new Set([...before, ...own])].slice(-EARLIER_RUNS_MAX))
+    rememberActiveRuns()
     take(id)
   }
 
@@ -139,7 +166,8 @@ export function useRunController(draft: string, definition: Definition, first?: 
       runRequest.kind === "run"
         ? lacksInputs || foreign || masked.length > 0
         : runRequest.kind !== "try" && lacksInputs
-    if (needsInputs && !runRequest.inputs) return setRunPrompt({ about: "inputs", runRequest })
+    const mayAskForInputs = !runRequest.inputs && !request
+    if (needsInputs && mayAskForInputs) return setRunPrompt({ about: "inputs", runRequest })
     try {
       await started(runRequest)
       setRunPrompt(undefined)
@@ -153,7 +181,7 @@ export function useRunController(draft: string, definition: Definition, first?: 
       const paths = steps.map(({ path }) => path)
       const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
       const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
-      if (wantsInputs && !runRequest.inputs) setRunPrompt({ about: "inputs", runRequest })
+      if (wantsInputs && mayAskForInputs) setRunPrompt({ about: "inputs", runRequest })
       else if (code === "values_missing" && !wantsInputs) setRunPrompt({ about: "values", runRequest, steps })
       else if (code !== "would_write") throw error
       else if (needsConfirmation(runRequest, paths)) setRunPrompt({ about: "writes", runRequest, steps })
@@ -172,12 +200,6 @@ export function useRunController(draft: string, definition: Definition, first?: 
     setStarting(false)
   }
   const live = runs.filter(({ execution }) => !ENDED.has(execution.status))
-  const stop = (executionIds = live.map(({ execution }) => execution.id)) =>
-    runWithToast("Cancelling", () =>
-      Promise.all(
-        executionIds.map((id) => post(apiPath("executions", id, "cancel"), { reason: "from the editor" })),
-      ),
-    )
   const forget = useCallback((id: string) => setEarlier((before) => before.filter((one) => one !== id)), [])
 
   const looks = useMemo(() => {
@@ -219,11 +241,16 @@ export function useRunController(draft: string, definition: Definition, first?: 
     masked,
     foreign,
     isStarting,
-    isLive: live.length > 0,
+    live: live.map(({ execution }) => execution.id),
+    /** The error with which the webhook would reject the captured request. */
+    requestProblem: captured.problem?.status === 422 ? captured.problem : undefined,
     start,
     startRun,
     started,
-    stop,
+    clear: () => {
+      rememberActiveRuns()
+      clear()
+    },
     earlier: earlier.filter((id) => !ids.includes(id)),
     forget,
     runPrompt,

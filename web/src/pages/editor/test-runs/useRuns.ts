@@ -153,6 +153,11 @@ export function useRuns(draft: string, first: string | undefined, reader: Masked
   const runs = useMemo(() => ids.flatMap((id) => runsById[id] ?? []), [ids, runsById])
   /** Use this execution as the only source of values. */
   const take = useCallback((id: string) => setIds([id]), [])
+  /** Forget all runs, whose values no longer belong to the sample inputs. */
+  const clear = () => {
+    saveRunIds(draft, [])
+    setIds([])
+  }
   /** Add a test run, whose values take precedence. It may replace an earlier test of the step, but not the full run. */
   const addTestRun = (id: string, step: string, isUpTo: boolean) =>
     setIds((before) => {
@@ -163,5 +168,5 @@ export function useRuns(draft: string, first: string | undefined, reader: Masked
       const all = [id, ...before.filter((one) => one !== id && !isOutdated(one))]
       return all.length > RUNS_MAX ? all.toSpliced(-2, 1) : all
     })
-  return { ids, runs, take, addTestRun }
+  return { ids, runs, take, clear, addTestRun }
 }

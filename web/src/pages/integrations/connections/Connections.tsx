@@ -27,9 +27,14 @@ const usersOf = ({ used_by: { workflows, schedules, others } }: Connection) =>
   [...workflows, ...schedules, ...(others ? [`${count(others)} more`] : [])].join(", ")
 
 function Connections() {
-  const text = useRoute().query.get("text") ?? ""
+  const { query } = useRoute()
+  const text = query.get("text") ?? ""
   const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/connections", CONNECTIONS)
-  const [isCreating, setCreating] = useState(false)
+  const [isCreating, setCreating] = useState(query.has("new"))
+  const close = () => {
+    setCreating(false)
+    updateQueryParams({ new: undefined, name: undefined, type: undefined })
+  }
   const now = useNow(5000)
   const rows = useMemo(() => {
     const searchText = text.trim().toLowerCase()
@@ -126,7 +131,9 @@ function Connections() {
       <Count of="connection" rows={rows.length} hasMore={hasMore} first="first" />
       {isCreating && (
         <ConnectionDialog
-          onClose={(saved) => (saved ? go(["connections", saved.name]) : setCreating(false))}
+          name={query.get("name") ?? undefined}
+          type={query.get("type") ?? undefined}
+          onClose={(saved) => (saved ? go(["connections", saved.name]) : close())}
         />
       )}
     </div>
