@@ -4,15 +4,8 @@ import { useState } from "react"
 import { Collapsible, Dialog } from "../../components/basics"
 import { Form } from "../../components/Form"
 import { SelectField, TextField } from "../../components/fields/SimpleFields"
-import {
-  formatPairs,
-  isMeter,
-  parsePairs,
-  type Price,
-  type PriceList,
-  savePrices,
-  withPrice,
-} from "./priceList"
+import { formatPairs, isMeter, parsePairs, type Price, type PriceList, withPrice } from "./priceList"
+import { savePrices } from "./savePrices"
 
 const KINDS = Object.entries({ node: "Node time", meter: "A meter, such as LLM tokens" })
 const PAIRS_PROBLEM = "Enter name=value pairs, separated by commas."

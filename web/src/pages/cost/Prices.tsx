@@ -16,9 +16,9 @@ import {
   type Price,
   type PriceList,
   PRICES_PATH,
-  savePrices,
   withPrice,
 } from "./priceList"
+import { savePrices } from "./savePrices"
 
 interface PricesResponse extends PriceList {
   changed_at: string | null

@@ -1,8 +1,5 @@
 /** The price list, and changes to its rows. */
 
-import { get, send } from "../../api"
-import { withConsent } from "../../consent"
-
 export const PRICES_PATH = "/v1/cost/prices"
 
 export interface NodePrice {
@@ -54,16 +51,4 @@ export function withPrice({ nodes, meters }: PriceList, before?: Price, after?: 
     (row) => !!row,
   )
   return { nodes: changed.filter((row) => !isMeter(row)), meters: changed.filter(isMeter) }
-}
-
-/** Save a change to `list`, unless someone else has changed the prices. The API replaces the whole list. */
-export async function savePrices(
-  list: PriceList,
-  change: ReturnType<typeof withPrice> & { currency?: string; reprice_past?: boolean },
-) {
-  await withConsent({ currency: list.currency, ...change }, async (body) => {
-    if ((await get<PriceList>(PRICES_PATH)).revision !== list.revision)
-      throw new Error("Someone else has changed the prices. Close this dialog and review them.")
-    await send("PUT", PRICES_PATH, body)
-  })
 }
