@@ -102,12 +102,16 @@ def change_command(
 
 
 def change_each(
-    addresses: list[str], ids: Sequence[str], change: Callable[[Client, str], Awaitable[Execution]]
+    addresses: list[str],
+    ids: Sequence[str],
+    change: Callable[[Client, str], Awaitable[Execution]],
+    *,
+    raises: bool = True,
 ) -> list[tuple[str, ChangeOutcome]]:
     """Apply `change` to each execution, and return (id, outcome) pairs.
 
-    A change that is rejected or needs approval does not block the others. With a single id, its error is raised
-    instead.
+    A change that is rejected or needs approval does not block the others. With a single id and `raises`, its
+    error is raised instead.
     """
 
     when = current_approval_settings()
@@ -116,7 +120,7 @@ def change_each(
         try:
             return id, await change(client, id)
         except (ApiError, ApprovalRequired, ChangeRequestNotExecuted) as error:
-            if len(ids) == 1:
+            if len(ids) == 1 and raises:
                 raise
             return id, error
 
@@ -128,7 +132,7 @@ def change_each(
     return call_node(addresses, request)
 
 
-def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
+def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]], repeat_flag: str = "--yes") -> None:
     """Print each change that was rejected, not done or is pending approval, and end the command if there is any."""
     refused = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ApiError)]
     for id, error in refused:
@@ -144,7 +148,9 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
         advice = f"; to send their in-doubt writes again, add {RESEND_UNKNOWN}" * (
             "resend_unknown" in lacking
         )
-        advice += "; to repeat the writes of their forks, add --yes" * ("repeat_writes" in lacking)
+        advice += f"; to repeat writes under new idempotency keys, add {repeat_flag}" * (
+            "repeat_writes" in lacking
+        )
         raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused{advice}", exits.REFUSED)
     if not_done:
         raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not carried out", exits.NOT_OK)
@@ -155,7 +161,9 @@ def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
         )
 
 
-def show_changed(outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool) -> None:
+def show_changed(
+    outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool, repeat_flag: str = "--yes"
+) -> None:
     """Print the changed executions, and the reasons why the others were not changed."""
     executions = [outcome for _, outcome in outcomes if isinstance(outcome, Execution)]
     if as_json:
@@ -165,4 +173,4 @@ def show_changed(outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool
             out_console().print(execution.id, status_text(execution.status))
             for line in cleanup_lines(execution):
                 click.echo(one_line(f"  {line}"), err=True)
-    report_unchanged(outcomes)
+    report_unchanged(outcomes, repeat_flag)

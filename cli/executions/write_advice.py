@@ -1,7 +1,4 @@
-"""Describes in-doubt writes, and the writes that a retry would send.
-
-Nodes of release 0.22.0 do not report writes, so every field that describes them is optional here.
-"""
+"""Describes in-doubt writes, and the writes that a retry would send."""
 
 from __future__ import annotations
 

@@ -630,7 +630,7 @@ class StepBoard:
             self._progress.stop_task(self._bar)
 
     def _update_step(self, event: Event, step: str) -> None:
-        state = _STATE_AFTER.get(event.type)
+        state = "completed" if event.detail.get("resolved") else _STATE_AFTER.get(event.type)
         if event.path:
             self._update_item(event, step, state)
             return

@@ -82,7 +82,7 @@ class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
 
 
 class ResolveOperation(Struct, frozen=True, array_like=True, tag=7):
-    """Resolve an in-doubt write that blocks a cleanup. `value` is its encoded result, or None if it took no effect."""
+    """Resolve an in-doubt write. `value` is its encoded result, or None if it took no effect."""
 
     step: str
     path: tuple[int, ...] = ()
@@ -308,6 +308,11 @@ class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
     has_more_writes: Annotated[
         bool, JsonName("more_writes"), Doc("Whether the list of writes was truncated.")
     ] = False
+    failed_step: Annotated[
+        NullIfEmpty[str],
+        Doc("The step or call at which a failed execution has failed, at any depth of loops."),
+    ] = ""
+    failed_path: Annotated[tuple[Count, ...], Doc("The loop path or call number of `failed_step`.")] = ()
 
 
 class BreakerView(Struct, frozen=True, kw_only=True, array_like=True):

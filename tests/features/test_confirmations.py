@@ -33,6 +33,7 @@ TESTED_IN = {
     "dead-letters redrive": "features/dead_letters/test_consent.py",
     "debug breakpoints continue": "features/dead_letters/test_write_advice.py",
     "executions fork": "features/dead_letters/test_write_advice.py",
+    "executions recover": "features/dead_letters/test_resolving_writes.py",
     "executions resume": "features/dead_letters/test_consent.py",
     "executions retry": "features/dead_letters/test_write_advice.py",
     "executions skip": "features/dead_letters/test_consent.py",

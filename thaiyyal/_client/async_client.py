@@ -560,9 +560,9 @@ class Client:
         reason: str = "",
         by: str = "",
     ) -> Execution:
-        """State whether an in-doubt write in `cleanup.in_doubt` took effect, so that the cleanup can continue.
+        """State whether an in-doubt write took effect. `path` is its loop iteration, or the number of its call.
 
-        If it did, its compensation runs and receives `result`.
+        If it did, `result` becomes its result, and a failed execution continues unless another write is in doubt.
         """
         what = f"steps/{_quote_segment(step)}/resolve"
         result = await Receivers(self._connection).result(execution_id, result)

@@ -1,12 +1,13 @@
-"""State whether an in-doubt write took effect, so that the execution's cleanup can continue.
+"""State whether an in-doubt write took effect.
 
-Compensations and restarts wait while a write is in doubt. Check in the external system first: `thaiyyal-node why ID`
-shows the write's idempotency key. The write is compensated only if it took effect.
+Check in the external system first: `thaiyyal-node why ID` shows the write's idempotency key. A write that took effect
+is not sent again, and --value becomes its result. A failed execution continues when its last in-doubt write is resolved
+in this way. After --no-effect, send the write with `executions retry`.
 
 \b
 Examples:
   thaiyyal-node executions resolve ID charge --took-effect --value '{"id": 7}'
-  thaiyyal-node executions resolve ID charge --no-effect
+  thaiyyal-node executions resolve ID charge --path 2 --no-effect
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from cli.common.node_calls import call_node
 from cli.common.options import json_option, node_option
 from cli.executions.batch_changes import by_option, reason_option, show_changed
 from cli.executions.forks import iteration_option
+from cli.ui.hints import with_node
+from cli.ui.output import note
 
 PARENT = "executions"
 
@@ -28,8 +31,10 @@ PARENT = "executions"
 @click.argument("step")
 @click.option("--took-effect", is_flag=True, help="The write took effect.")
 @click.option("--no-effect", is_flag=True, help="The write did not take effect.")
-@click.option("--value", metavar="JSON|@FILE", help="Result of the write, which its compensation receives.")
-@iteration_option("Loop iteration, if STEP is inside loops.")
+@click.option(
+    "--value", metavar="JSON|@FILE", help="Result of the write, for the next steps and its compensation."
+)
+@iteration_option("Loop iteration, or the number of a function's call.")
 @reason_option
 @by_option
 @change_request_options
@@ -59,3 +64,7 @@ def command(
         ),
     )
     show_changed([(execution.id, execution)], as_json=as_json)
+    if execution.status == "failed":
+        note(
+            f"the finding is stored; `{with_node(f'thaiyyal-node why {execution.id}')}` says how to continue"
+        )

@@ -1,11 +1,11 @@
 """Skip a waiting or failed step, and supply its result.
 
-The step does not run. Use this command to resolve an in-doubt write after you have confirmed that it took effect.
-A failed execution then continues as in `executions retry`.
+The step does not run. A failed execution then continues as in `executions retry`. For an in-doubt write, use
+`executions resolve`.
 
 \b
 Example:
-  thaiyyal-node executions skip ID charge --value '{"id": "ch_1"}'
+  thaiyyal-node executions skip ID notify --path 2 --value '{"sent": false}'
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ from node.coordinator.state.executions.program import (
     SlotRule,
     key_expressions,
 )
-from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
+from node.coordinator.state.executions.retry_state import ChildLink, Finding, RetryState, place_key
 from node.coordinator.state.executions.scopes import decided_status
 from node.coordinator.state.executions.sleep import timers_of
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin

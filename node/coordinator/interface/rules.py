@@ -8,7 +8,6 @@ from node.coordinator.run.commands.operations import format_place
 from node.coordinator.run.interventions.operation_rules import (
     blank_fork,
     build_fork,
-    cannot_supply_result,
     is_repetition,
     remember_operation,
     start_again_command,
@@ -72,8 +71,9 @@ from node.coordinator.run.lifecycle.triggers import (
     trigger_rows_of,
 )
 from node.coordinator.run.lifecycle.version_routing import record_routing
-from node.coordinator.run.retries.dead_letters import redrive_dead_letter, unpause
+from node.coordinator.run.retries.dead_letters import redrive_dead_letter, unpause, why_not_resolvable
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX, may_retry, retry_delay_s
+from node.coordinator.run.retries.findings import add_to_record
 from node.coordinator.run.retries.in_doubt_writes import (
     REPEATABLE_S,
     in_doubt_write,
@@ -96,6 +96,7 @@ from node.coordinator.run.retries.retry_tracking import (
 )
 from node.coordinator.run.retries.revival import loop_has_written, revive, why_writes_would_repeat
 from node.coordinator.run.retries.saved_progress import discard_loop_progress, has_progress, restart_with_edit
+from node.coordinator.run.retries.unfinished_steps import is_settled, runs_again
 from node.coordinator.run.sagas.child_cleanup import child_settled, reopen_child
 from node.coordinator.run.sagas.compensations import blocking_writes, needs_of
 from node.coordinator.run.sagas.inheritance import (

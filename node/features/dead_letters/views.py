@@ -16,6 +16,7 @@ from node.coordinator.interface.rules import (
     is_loop,
     leaves_doubt,
     loop_has_written,
+    why_not_resolvable,
     would_repeat,
 )
 from node.coordinator.interface.state import Attempt, Execution, ReadyAttempt, State, scope_at
@@ -267,7 +268,7 @@ def dead_letter_view(state: State, dead_letter: DeadLetter, *, in_list: bool = F
             attempt.edited is not None or bool(attempt.stop and attempt.stop.inputs),
         ),
         no_edit=edit_target if isinstance(edit_target, str) else "",
-        no_value=program.cannot_resolve(dead_letter.segment, scope.outputs) or "",
+        no_value=why_not_resolvable(state.level, program, scope, dead_letter.segment),
         in_doubt=_is_in_doubt(state, x, program, attempt, dead_letter),
         if_purged=purge_effect(x, program, dead_letter.segment),
     )

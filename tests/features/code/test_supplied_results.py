@@ -81,7 +81,7 @@ def test_an_in_doubt_call_that_has_failed_its_function_can_be_given_its_result(c
     ledger = tmp_path / "ledger"
     id = client.start(workflow_id="plain", inputs={"ledger": str(ledger)}).id
     assert client.wait(id).error.code == "outcome_unknown"
-    with pytest.raises(ApiError, match=f"executions skip {id} charge --path 1 --value JSON"):
+    with pytest.raises(ApiError, match=f"executions resolve {id} charge --path 1 --took-effect"):
         client.retry(id)
     for step, path in (("charge", []), ("charge", [0]), ("note", [0])):
         with pytest.raises(ApiError, match="that is `charge --path 1`"):

@@ -43,5 +43,5 @@ class Shop:
 
     def cli(self, *words, status=0, stdin=""):
         done = run_cli(*words, node=self.node, stdin=stdin)
-        assert done.returncode == status, done.stderr
+        assert status in (None, done.returncode), done.stdout + done.stderr
         return done

@@ -29,7 +29,7 @@ def status(shop, id):
 
 def test_a_retry_resends_an_in_doubt_write_only_with_consent(shop):
     id = shop.failed(shop.order("retried", 504))
-    assert f"executions skip {id} pay --value" in refusal("resend_unknown", shop.client.retry, id)
+    assert f"executions resolve {id} pay --took-effect" in refusal("resend_unknown", shop.client.retry, id)
     assert (shop.client.get(id).status, len(shop.keys("retried"))) == ("failed", 1)
     shop.client.retry(id, resend_unknown=True)
     assert (status(shop, id), shop.keys("retried")) == ("completed", [f"{id}:pay"] * 2)

@@ -384,7 +384,7 @@ async def test_a_retry_after_504_uses_the_same_key(node, service):
     assert failed.error.code == "http_status"
     (write,) = (await explain_execution(node.engine, failed.id)).writes
     assert (write.in_doubt, write.key, write.retry_key) == (True, f"{failed.id}:pay", f"{failed.id}:pay")
-    assert write.resolve == f"thaiyyal-node executions skip {failed.id} pay --value JSON"
+    assert write.resolve == f"thaiyyal-node executions resolve {failed.id} pay --took-effect --value JSON"
     assert (await retry(node, failed.id)).status == "completed"
     assert (service.keys("/pay"), (await explain_execution(node.engine, failed.id)).writes) == (
         ["pay", "pay"],

@@ -23,22 +23,19 @@ from node.coordinator.interface.rules import (
     REPLACED,
     AnyEntry,
     belongs_to,
-    blocking_writes,
-    cannot_supply_result,
     in_doubt_write,
     is_loop,
+    is_settled,
     key_suffix,
     reopened_by_retry,
+    runs_again,
     why_not_rewound,
     with_retry_state,
 )
 from node.coordinator.interface.state import (
-    PERSON,
-    PHASE_MASK,
     Attempt,
     Execution,
     Scope,
-    SegmentPhase,
     State,
     is_compensated,
     scope_at,
@@ -206,8 +203,6 @@ class _ExecutionWrites:
         self._dead_letters = (
             [dead_letter] if dead_letter is not None else list(state.deadletters.of_execution(x.id))
         )
-        is_blocked = x.saga is not None and x.saga.waits_for == PERSON
-        self._blocking = {key for key, _ in blocking_writes(x, program)} if is_blocked else set()
         self._is_selected = (
             belongs_to(program, dead_letter.segment, dead_letter.path) if dead_letter is not None else only
         )
@@ -275,7 +270,7 @@ class _ExecutionWrites:
                 segment, place = program.call_segments[step], place_key(step, (number,))
                 if program.writes[segment] and place not in self._entries.in_doubt:
                     retained = self._entries.retained_keys.get(place)
-                    if retained is not None and retained.late:
+                    if self._has_result(place):
                         continue
                     suffix = retained.key_suffix if retained else f":g{x.generation + 1}"
                     yield self._sent_as(segment, (number,), place + suffix)
@@ -291,16 +286,21 @@ class _ExecutionWrites:
         """Yield the writes in these segments that have not succeeded and are not in doubt."""
         program = self._program
         for segment in segments:
-            if not program.has_effects[segment] or _is_settled(program, scope, segment):
+            if not program.has_effects[segment] or is_settled(program, scope, segment):
                 continue
             if program.writes[segment] and in_doubt_write(x, program, scope, segment) is None:
                 dead = scope.attempts.get(segment)
                 attempt = Attempt(segment, generation=dead.generation + 1 if dead is not None else 0)
                 place = place_key(program.last_steps[segment], scope.path)
-                if (retained := self._entries.retained_keys.get(place)) is None or not retained.late:
+                if not self._has_result(place):
                     yield self._sent_as(segment, scope.path, place + key_suffix(x, program, scope, attempt))
             elif is_loop(program, segment):
                 yield from self._unsent_in_loop(x, scope, segment)
+
+    def _has_result(self, place: str) -> bool:
+        """Return whether a write takes a late or a supplied result instead of running."""
+        retained, finding = self._entries.retained_keys.get(place), self._entries.findings.get(place)
+        return bool(retained and retained.late) or bool(finding and finding.value)
 
     def _unsent_in_loop(self, x: Execution, scope: Scope, loop: int) -> Iterator[WriteView]:
         program, saved = self._program, (scope.kept or {}).get(loop)
@@ -324,71 +324,12 @@ class _ExecutionWrites:
 
     def _runs_again(self, key: str, entry: AnyEntry) -> bool:
         """Return whether the entry's step is still to run, or would run after a retry."""
-        x, program = self._x, self._program
-        if key.startswith(REPLACED) or entry.step not in program.plan.step_ids:
+        if key.startswith(REPLACED) or (self._x.status and not self._is_retried):
             return False
-        if x.ending or (x.status and not self._is_retried):
-            return False
-        segment = program.segment_of(program.plan.step_ids.index(entry.step))
-        if program.scope_of[segment] in program.handler_of:  # A handler never runs twice under the same path.
-            handler = scope_at(x, program, segment, entry.path)
-            return handler is not None and segment in handler.attempts
-        if x.calls is not None and x.status:
-            return entry.path[0] in self._reopened
-        if x.failed is not None:  # The normal flow has ended, and the cleanup runs.
-            return False
-        if x.calls is not None:
-            return entry.path[0] in x.calls.to_reopen or scope_at(x, program, segment, entry.path) is not None
-        loops: list[int] = []
-        while body := program.scope_of[loops[0] if loops else segment]:
-            loops.insert(0, program.loop_of[body])
-        scope: Scope = x
-        for loop, index in zip(loops, entry.path, strict=False):
-            if _is_settled(program, scope, loop) or _has_ended(scope, loop, index):
-                return False
-            inner = (x.scopes or {}).get((program.segments[loop].body or 0, (*scope.path, index)))
-            if (stored := inner or _stored_iteration(scope, loop, index)) is None:
-                return True
-            scope = stored
-        return not _is_settled(program, scope, segment)
+        return runs_again(self._x, self._program, entry.step, entry.path, self._reopened)
 
     def _resolve_command(self, key: str, step: str, path: tuple[int, ...]) -> str:
-        x, program = self._x, self._program
-        if key in self._blocking:
-            return f"{resolve_command(x, step, path)} --took-effect --value JSON"
-        if key.startswith(REPLACED) or (x.status and is_compensated(x)):
-            return ""
         for dead_letter in self._dead_letters:
-            if (program.last_steps[dead_letter.segment], dead_letter.path) == (step, path):
+            if place_key(self._program.last_steps[dead_letter.segment], dead_letter.path) == key:
                 return f"thaiyyal-node dead-letters resolve {letter_id(dead_letter.number)} --value JSON"
-        if x.status == "failed" and x.calls is not None and path and path[0] in self._reopened:
-            return f"thaiyyal-node executions skip {x.id} {shlex.quote(step)} --path {path[0]} --value JSON"
-        if x.status == "failed" and not path and x.error is not None and x.error.node == step:
-            index = program.plan.step_ids.index(step)
-            if cannot_supply_result(program, program.segment_of(index), index, x.outputs) is None:
-                return f"thaiyyal-node executions skip {x.id} {shlex.quote(step)} --value JSON"
-        return ""
-
-
-def _is_settled(program: Program, scope: Scope, segment: int) -> bool:
-    return scope.phases[program.local[segment]] & PHASE_MASK in (SegmentPhase.DONE, SegmentPhase.SKIPPED)
-
-
-def _has_ended(scope: Scope, loop: int, index: int) -> bool:
-    """Return whether an iteration of a running or failed loop has a result, and therefore does not run again."""
-    attempt, saved = scope.attempts.get(loop), (scope.kept or {}).get(loop)
-    if attempt is not None and attempt.loop is not None:
-        first, results = attempt.items_before, attempt.loop.results
-    elif saved is not None and saved.outcome is None:
-        first, results = saved.items_before, saved.results
-    else:
-        return saved is not None or (attempt is not None and attempt.resume is not None)
-    return index < first or (index - first < len(results) and bool(results[index - first]))
-
-
-def _stored_iteration(scope: Scope, loop: int, index: int) -> Scope | None:
-    attempt = scope.attempts.get(loop)
-    if attempt is not None and attempt.loop is not None:
-        return (attempt.loop.begun or {}).get(index - attempt.items_before)
-    saved = (scope.kept or {}).get(loop)
-    return (saved.begun or {}).get(index - saved.items_before) if saved is not None else None
+        return f"{resolve_command(self._x, step, path)} --took-effect --value JSON"

@@ -106,7 +106,7 @@ def _refusal(names: Sequence[str], writes: Sequence[WriteView]) -> ConsentRequir
         f"If {format_place(first.step, first.path)} took effect, supply its result instead: `{first.resolve}`"
         if first is not None
         else f"`thaiyyal-node why {writes[0].execution_id}` lists the idempotency keys. If a write took effect, "
-        "supply a result with `thaiyyal-node executions skip` instead"
+        "supply a result with `thaiyyal-node executions resolve` instead"
     )
     return ConsentRequired(
         f"{subject} in doubt, and would be sent again with the same idempotency key. A service that ignores the key, "

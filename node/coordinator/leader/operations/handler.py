@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Protocol
 
 from msgspec.structs import asdict, replace
@@ -13,6 +13,12 @@ from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.admission.starts import StartHandler
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.operations.approval_bypass import check_skip
+from node.coordinator.leader.operations.failed_steps import (
+    check_failed_step,
+    editable_record,
+    is_last_obstacle,
+    is_only_compensated,
+)
 from node.coordinator.leader.operations.replacement_checks import ReplacementChecks
 from node.coordinator.leader.operations.reruns import check_not_refused
 from node.coordinator.leader.reads.execution_reads import ExecutionReader
@@ -33,24 +39,25 @@ from node.coordinator.operations import (
 )
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.calls.rewind import failed_calls
 from node.coordinator.run.commands.interventions import as_intervention
+from node.coordinator.run.commands.resolutions import in_doubt_key, not_in_doubt_text
 from node.coordinator.run.interventions.operation_rules import (
     cannot_skip,
-    cannot_supply_result,
     ended_text,
     is_repetition,
     segment_of,
     start_again_command,
 )
-from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
-from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.run.retries.findings import add_to_record
+from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to, resolved_by_key
+from node.coordinator.run.retries.revival import why_values_are_gone, why_writes_would_repeat
 from node.coordinator.settings import Settings
 from node.coordinator.state.executions.deadletters import PAUSE, DeadLetter
 from node.coordinator.state.executions.execution import Execution, Stage, encode_execution
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import Finding, place_key
 from node.coordinator.state.executions.scopes import decided_status, is_compensated, scope_at, times_migrated
-from node.errors import Compensated, Conflict, NotFound, TooLarge
+from node.errors import Compensated, Conflict, ConsentRequired, NotFound, Overloaded, TooLarge
 from node.feature_levels import LEVEL_0_24
 from node.language.messages import ControlPlan
 
@@ -129,10 +136,8 @@ class OperationHandler:
                 return await self._revive(id, operation, key, check)
             case SkipOperation():
                 return await self._skip(id, operation, key, check)
-            case ResolveOperation(step, path):
-                value = await self._prepare_resolution(id, operation)
-                command = c.ResolveWrite(id, step, path, value, by, reason, key, claimed_by)
-                size += len(value or b"")
+            case ResolveOperation():
+                return await self._resolve(id, operation, key, check)
         try:
             x: Execution = await self._commands.propose(command, size=size)
         except NotFound:
@@ -155,19 +160,82 @@ class OperationHandler:
             return resume
         return c.CheckedResume(**asdict(resume), checked=tuple(each.number for each in stopped))
 
-    async def _prepare_resolution(self, id: str, operation: ResolveOperation) -> bytes | None:
-        """Authorize a person's finding about an in-doubt write, and return its result in the stored form."""
-        x = self._replica.state.executions.get(id)
-        if x is None:
-            return None
+    # ---- Resolve -------------------------------------------------------------------------------------------
+
+    async def _resolve(
+        self, id: str, operation: ResolveOperation, key: str, check: ResendCheck | None
+    ) -> ExecutionView:
+        if (x := self._replica.state.executions.get(id)) is not None:
+            program = self._replica.state.definitions[x.plan].program
+            finding = await self._checked_finding(x, program, operation)
+            command = c.ResolveWrite(
+                id,
+                finding.step,
+                finding.path,
+                finding.value,
+                finding.by,
+                finding.reason,
+                key,
+                finding.claimed_by,
+            )
+            size = len(finding.value or b"") + len(finding.by) + len(finding.claimed_by) + len(finding.reason)
+            with suppress(NotFound):  # The execution has ended in the meantime.
+                return self._executions.view(await self._commands.propose(command, size=size))
+        with self.holding_record(id):
+            ended, plan = await self._executions.ended(id)
+            if not is_repetition(ended, key):
+                ended = await self._resolve_ended(ended, Program(plan), operation, key, check)
+        if not ended.status:
+            return self._executions.view(ended)
+        return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
+
+    async def _checked_finding(self, x: Execution, program: Program, operation: ResolveOperation) -> Finding:
+        """Authorize a person's finding about an in-doubt write. Its result is in the stored form."""
         self._authorizer.check_intervention(x.workflow_id)
-        program = self._replica.state.definitions[x.plan].program
-        if operation.value is None:
-            return None
-        step = self._step_index(program.plan, operation.step)
-        return await self._replacements.prepare_replacement_result(
-            x, program, step, operation.value, operation.path, is_compensated=True
+        value = operation.value
+        if value is not None:
+            step = self._step_index(program.plan, operation.step)
+            value = await self._replacements.prepare_replacement_result(
+                x, program, step, value, operation.path, is_compensated=is_only_compensated(x, operation)
+            )
+        by, claimed_by = self._commands.caller_names(operation.by)
+        return Finding(operation.step, operation.path, value, by, claimed_by, operation.reason)
+
+    async def _resolve_ended(
+        self,
+        ended: Execution,
+        program: Program,
+        operation: ResolveOperation,
+        key: str,
+        check: ResendCheck | None,
+    ) -> Execution:
+        """Store the finding. Continue the execution if the write took effect, and a retry needs no consent."""
+        state, step, path = self._replica.state, operation.step, operation.path
+        if state.level < LEVEL_0_24:
+            raise Conflict(ended_text(ended))
+        x = editable_record(state, ended, program)
+        if (place := in_doubt_key(x, step, path)) is None:
+            raise Conflict(not_in_doubt_text(x, step, path))
+        if problem := why_values_are_gone(state, x):
+            raise Conflict(f"execution {x.id} cannot be changed: {problem}")
+        finding = await self._checked_finding(x, program, operation)
+        if place == place_key(step, path):
+            add_to_record(x, program, finding)
+        else:  # Its input was edited since, so the step's result is that of another request.
+            resolved_by_key(x, place)
+        took_effect = finding.value is not None
+        command = c.ResolveEndedWrite(
+            x.id, b"", finding.by, finding.reason, key, -1, b"", finding.claimed_by, step, path, took_effect
         )
+        if took_effect and is_last_obstacle(x, program, step, path):
+            with suppress(Conflict, ConsentRequired, Overloaded):
+                self._check_revivable(x, program)
+                return await self._continue(x, program, replace(command, continues=True), check)
+        record = encode_execution(x)
+        stored: Execution = await self.propose_with_definition(
+            replace(command, record=record), x, program.plan, len(record)
+        )
+        return stored
 
     # ---- Retry ---------------------------------------------------------------------------------------------
 
@@ -203,79 +271,69 @@ class OperationHandler:
         ended, plan = await self._executions.ended(id)
         if is_repetition(ended, key):
             return view_of(ended, plan, nobody_runs, meters=self._executions.meters)
-        if ended.saga is not None and ended.saga.restarted_as:
-            raise Conflict(ended_text(ended))
-        if is_compensated(ended):
-            raise Compensated(
-                f"execution {id} cannot continue, because its writes were compensated; to start it again with the same "
-                f"inputs, run `{start_again_command(ended, Program(plan))}`"
-            )
-        if ended.status != "failed":
-            advice = "" if ended.status == "completed" else " (fork it instead)"
-            raise Conflict(
-                f"execution {id} is {ended.status}; only a failed execution can be retried{advice}"
-            )
-        check_not_refused(ended)
-        if len(ended.journal) > self._settings.limits.journal_max:
-            raise Conflict(
-                f"the history of execution {id} is too long to continue (limit journal_max); fork it instead"
-            )
-        step, value, path = -1, b"", tuple[int, ...]()
-        if isinstance(operation, SkipOperation):
-            step, value, path = self._step_index(plan, operation.step), operation.value, operation.path
-            self._check_failed(ended, plan, step, path)
-            value = await self._replacements.prepare_replacement_result(
-                ended, Program(plan), step, value, path
-            )
         program = Program(plan)
-        is_skipped = belongs_to(program, segment_of(program, step), path) if step >= 0 else lambda _: False
-        if problem := why_writes_would_repeat(
-            self._replica.state, ended, program, lambda each: not is_skipped(each)
-        ):
-            raise Conflict(f"execution {id} was not retried: {problem}")
-        self._check_admission(ended)
-        if isinstance(operation, SkipOperation):
-            self._authorizer.check_intervention(ended.workflow_id)
-        if check is not None:
-            await check.retry(ended, program, lambda each: not is_skipped(each))
+        self._check_revivable(ended, program)
         by, claimed_by = self._commands.caller_names(operation.by)
-        record = encode_execution(
-            replace(
-                ended,
-                by_admin=ended.by_admin
-                or may_create_tokens(self._replica.state, self._authorizer, current_caller()),
-            )
+        revive = c.Revive(id, b"", by, operation.reason, key, claimed_by=claimed_by)
+        if isinstance(operation, RetryOperation):
+            return self._executions.view(await self._continue(ended, program, revive, check))
+        step, path = self._step_index(plan, operation.step), operation.path
+        is_direct = check_failed_step(self._replica.state, ended, program, step, path)
+        value = await self._replacements.prepare_replacement_result(
+            ended, program, step, operation.value, path
         )
-        revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by, path)
-        command = self._as_skip(revive, operation) if isinstance(operation, SkipOperation) else revive
-        x = await self.propose_with_definition(command, ended, plan, len(record) + len(value))
-        return self._executions.view(x)
+        if is_direct:
+            revive = replace(revive, step=step, value=value)
+        else:
+            ended = editable_record(self._replica.state, ended, program)
+            finding = Finding(operation.step, path, value, by, claimed_by, operation.reason, is_skip=True)
+            add_to_record(ended, program, finding)
+        return self._executions.view(await self._continue(ended, program, revive, check, skip=operation))
 
-    def _check_failed(self, x: Execution, plan: ControlPlan, step: int, path: tuple[int, ...]) -> None:
-        """Raises Conflict when this step of a failed execution cannot be skipped."""
-        program = Program(plan)
-        segment = segment_of(program, step)
-        name = plan.step_ids[step]
-        if x.calls is not None and self._replica.state.level >= LEVEL_0_24:
-            calls = [(x.calls.calls[number].step, number) for number in failed_calls(x.calls, program)]
-            if (name, *path) in calls:
-                return
-            choices = ", ".join([f"`{each} --path {number}`" for each, number in calls[:5]]) or "none"
+    def _check_revivable(self, x: Execution, program: Program) -> None:
+        """Raise Conflict unless the ended execution is one that a retry can continue."""
+        if x.saga is not None and x.saga.restarted_as:
+            raise Conflict(ended_text(x))
+        if is_compensated(x):
+            raise Compensated(
+                f"execution {x.id} cannot continue, because its writes were compensated; to start it again with the "
+                f"same inputs, run `{start_again_command(x, program)}`"
+            )
+        if x.status != "failed":
+            advice = "" if x.status == "completed" else " (fork it instead)"
+            raise Conflict(f"execution {x.id} is {x.status}; only a failed execution can be retried{advice}")
+        check_not_refused(x)
+        if len(x.journal) > self._settings.limits.journal_max:
             raise Conflict(
-                f"only a call that has failed can be skipped; in execution {x.id}, that is {choices}"
+                f"the history of execution {x.id} is too long to continue (limit journal_max); fork it instead"
             )
-        if path or program.scope_of[segment]:
-            text = (
-                f"step {name} is inside a loop, which a retry runs again: skip the whole loop, or retry "
-                "the execution"
-            )
-            raise Conflict(text)
-        failed_step = x.error.node if x.error is not None else None
-        if failed_step != name:
-            raise Conflict(f"execution {x.id} failed at step {failed_step}; only that step can be skipped")
-        refusal = cannot_supply_result(program, segment, step, x.outputs)
-        if refusal is not None:
-            raise Conflict(refusal)
+
+    async def _continue(
+        self,
+        x: Execution,
+        program: Program,
+        revive: c.Revive,
+        check: ResendCheck | None,
+        *,
+        skip: SkipOperation | None = None,
+    ) -> Execution:
+        """Check the steps that would run again, and propose `revive` with the record of `x`."""
+        state, step = self._replica.state, revive.step
+        is_skipped = belongs_to(program, segment_of(program, step), ()) if step >= 0 else lambda _: False
+        if problem := why_writes_would_repeat(state, x, program, lambda each: not is_skipped(each)):
+            raise Conflict(f"execution {x.id} was not retried: {problem}")
+        self._check_admission(x)
+        if skip is not None:
+            self._authorizer.check_intervention(x.workflow_id)
+        if check is not None:
+            await check.retry(x, program, lambda each: not is_skipped(each))
+        by_admin = x.by_admin or may_create_tokens(state, self._authorizer, current_caller())
+        revive = replace(revive, record=encode_execution(replace(x, by_admin=by_admin)))
+        command = revive if skip is None else self._as_skip(revive, skip)
+        revived: Execution = await self.propose_with_definition(
+            command, x, program.plan, len(revive.record) + len(revive.value)
+        )
+        return revived
 
     def _check_admission(self, x: Execution) -> None:
         refusal = self._starts.refusal(x.tenant)

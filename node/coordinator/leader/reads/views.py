@@ -28,6 +28,7 @@ from node.coordinator.state.executions.journal import (
     EntryKind,
     JournalEntry,
     format_step_error,
+    is_from_inside,
     measured_usage,
     operation_of,
     timings_of,
@@ -266,6 +267,13 @@ def step_views(
                 state.error = None
             if state.status == "outcome_unknown" and not state.in_doubt:
                 state.status = "failed"
+    for finding in x.retry_state.findings.values() if x.retry_state is not None and x.status else ():
+        if finding.step in plan.step_ids:
+            state = found.setdefault((plan.step_ids.index(finding.step), finding.path), _StepDraft())
+            state.status = (
+                "failed" if finding.value is None else "skipped" if finding.is_skip else "completed"
+            )
+            state.error = state.error if finding.value is None else None
     order = sorted(found)
     if x.calls is not None and plan.code_step is not None:
         found[plan.code_step, ()].started_at = x.calls.started_at  # The journal has only its last turn.
@@ -346,7 +354,7 @@ def _read_journal(
             entry.kind in (EntryKind.ATTEMPT_FAILED, EntryKind.FAILED, EntryKind.DEAD)
             and entry.error is not None
         ):
-            blamed = _failed_step(plan, steps, entry.error)
+            blamed = _failed_step(plan, steps, entry.error, entry.path)
             state = found.setdefault((blamed, entry.path), _StepDraft())
             state.attempt = entry.attempt
             state.error = entry.error
@@ -379,13 +387,17 @@ def _read_operation(
     elif about["event"] == "step_skipped" and about["step"] in numbers:
         state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
         state.status, state.finished_at, state.waits_for = "skipped", entry.at, None
+        if about.get("resolved"):
+            state.status, state.error = "completed", None
     elif about["event"] == "write_resolved" and about["step"] in numbers:
         state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
         state.status, state.finished_at = "completed" if about["took_effect"] else "failed", entry.at
         state.error = None if about["took_effect"] else state.error
 
 
-def _failed_step(plan: ControlPlan, steps: tuple[int, ...], error: StepError) -> int:
+def _failed_step(plan: ControlPlan, steps: tuple[int, ...], error: StepError, path: tuple[int, ...]) -> int:
+    if is_from_inside(error, path):
+        return steps[0]
     return next((step for step in steps if plan.step_ids[step] == error.node), steps[-1])
 
 
@@ -401,7 +413,10 @@ def _read_attempts(
             steps = plan.segments[attempt.segment].steps
             if given := steps_given(x, scope, attempt.segment):
                 steps = tuple([step for step in steps if step not in given])
-            step = steps[-1] if attempt.stage == Stage.DEAD else steps[0]
+            step = steps[0]
+            if attempt.stage == Stage.DEAD:
+                failed = (each for each in steps[::-1] if (at := found.get((each, scope.path))) and at.error)
+                step = next(failed, steps[-1])
             holder = ""
             if attempt.stop is not None and attempt.stop.by:
                 step, holder = plan.step_ids.index(attempt.stop.step), attempt.stop.by[0]

@@ -57,13 +57,13 @@ from node.coordinator.run.commands.operations import (
     Fork,
     ForkAt,
     Pause,
-    ResolveWrite,
     Resume,
     Revive,
     SkipStep,
     Terminate,
 )
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinMovedPayload, PinPayload
+from node.coordinator.run.commands.resolutions import ResolveEndedWrite, ResolveWrite
 from node.coordinator.run.commands.starts import Start
 from node.coordinator.run.commands.tenants import (
     CountDroppedAttempt,
@@ -149,6 +149,7 @@ __all__ = [
     "RemoveMember",
     "ReportCalls",
     "ResolveDeadLetterCommand",
+    "ResolveEndedWrite",
     "ResolveWrite",
     "Resume",
     "Revive",

@@ -6,6 +6,7 @@ from node.coordinator.run.retries.dead_letters import (
     purge_dead_letter,
     redrive_dead_letter,
     resolve_dead_letter,
+    why_not_resolvable,
 )
 from node.coordinator.run.retries.loop_progress import LOOP_HAS_WRITTEN
 from node.coordinator.run.retries.revival import loop_has_written
@@ -97,8 +98,7 @@ class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
         if found is None:
             return _not_found(self.number)
         x, program, scope, attempt = found
-        reason = program.cannot_resolve(attempt.segment, scope.outputs)
-        if reason is not None:
+        if reason := why_not_resolvable(t.state.level, program, scope, attempt.segment):
             return CommandRefused(
                 "conflict", f"{letter_id(self.number)} cannot be resolved by a value: {reason}"
             )

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from node.coordinator.run.retries.late_results import accept_late_result
 from node.coordinator.run.retries.lost_writes import awaited_write
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse, FinishedExecution
-from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.executions.execution import Execution, decode_execution
 from node.coordinator.state.executions.retry_state import lost_key
 from node.coordinator.state.retention_rules import RetentionRule
+from node.coordinator.state.state import StoredDefinition
 from node.feature_levels import LEVEL_0_24
 from node.language.messages import SegmentResult
 
@@ -43,13 +46,20 @@ class LateResult(InternalCommand, frozen=True, tag=720):
             t.touch(x)
         accept_late_result(t, x, definition.program, key, self.segment, self.result)
         if live is None:
-            added: dict[bytes, None] = {}
-            for value in write.values():
-                state.payloads.add_references(x.tenant, added, value)
-            if added:
-                state.payloads.release(added, t.now + state.limits.payloads.history_keep_s)
-                x.payloads = (x.payloads or {}) | added
-                for rule in state.extensions[RetentionRule]:
-                    rule.payloads_released(state, x, t.now)
-            t.fx.rewritten += (FinishedExecution(x, definition, amended_at=t.now),)
+            replace_record(t, x, definition, write.values())
         return None
+
+
+def replace_record(
+    t: Transition, x: Execution, definition: StoredDefinition, values: Iterable[bytes]
+) -> None:
+    """Store the changed record of an ended execution, and retain the payloads of its new `values` as long."""
+    state, added = t.state, dict[bytes, None]()
+    for value in values:
+        state.payloads.add_references(x.tenant, added, value)
+    if added:
+        state.payloads.release(added, t.now + state.limits.payloads.history_keep_s)
+        x.payloads = (x.payloads or {}) | added
+        for rule in state.extensions[RetentionRule]:
+            rule.payloads_released(state, x, t.now)
+    t.fx.rewritten += (FinishedExecution(x, definition, amended_at=t.now),)

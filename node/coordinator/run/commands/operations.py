@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.coordinator.run.approvals.decisions import format_names
 from node.coordinator.run.approvals.initiators import record_initiator
-from node.coordinator.run.calls.events import add_event
 from node.coordinator.run.extension_points import pause_in
 from node.coordinator.run.interventions.operation_rules import (
     attribution_of,
@@ -42,20 +40,16 @@ from node.coordinator.run.retries.dead_letters import unpause
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
 from node.coordinator.run.retries.revival import revive, why_trigger_refuses, why_values_are_gone
 from node.coordinator.run.retries.saved_progress import discard_loop_progress
-from node.coordinator.run.sagas.cleanup import resolve_write
-from node.coordinator.run.sagas.compensations import blocking_writes
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
-from node.coordinator.state.executions.call_history import EventKind
 from node.coordinator.state.executions.deadletters import PAUSE
 from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase, decode_execution
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
 from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
@@ -76,7 +70,7 @@ class Pause(_OperatorCommand, frozen=True, tag=30):
     """Stop dispatching an execution's tasks."""
 
     def apply(self, t: Transition) -> CommandResponse:
-        x = _live(t, self.id)
+        x = live_or_refusal(t, self.id)
         if isinstance(x, CommandRefused) or is_repetition(x, self.key) or x.paused is not None:
             return x
         if x.ending:
@@ -98,7 +92,7 @@ class Resume(_OperatorCommand, frozen=True, tag=31):
     """Resume dispatching a paused execution's tasks."""
 
     def apply(self, t: Transition) -> CommandResponse:
-        x = _live(t, self.id)
+        x = live_or_refusal(t, self.id)
         if isinstance(x, CommandRefused) or is_repetition(x, self.key):
             return x
         if x.paused is None:
@@ -139,7 +133,7 @@ class Terminate(_OperatorCommand, frozen=True, tag=32):
     """End an execution immediately, together with the children that it waits for. Later reports are ignored."""
 
     def apply(self, t: Transition) -> CommandResponse:
-        x = _live(t, self.id)
+        x = live_or_refusal(t, self.id)
         if isinstance(x, CommandRefused):
             return x
         t.touch(x, self)
@@ -169,9 +163,6 @@ class Revive(Command, frozen=True, tag=34):
     step: int = -1
     value: bytes = b""
     claimed_by: str = ""
-    path: tuple[
-        int, ...
-    ] = ()  # the number of the call if `step` belongs to a function; from feature level 21
 
     def apply(self, t: Transition) -> CommandResponse:
         state = t.state
@@ -207,19 +198,14 @@ class Revive(Command, frozen=True, tag=34):
 
     def _supply_result(self, t: Transition, x: Execution, program: Program) -> None:
         segment = segment_of(program, self.step)
-        if x.calls is not None and self.path:
-            t.retain_payloads(x, self.value)
-            # A retry reuses the results that have arrived since the failure.
-            add_event(t, x, x.calls, EventKind.RESULT, self.path[0], self.value)
-        else:
-            x.phases[program.local[segment]] = SegmentPhase.DONE
-            t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
-            t.retain_payloads(x, self.value)
-            x.outputs[self.step] = self.value
-            if t.state.level >= RESUMABLE_LOOPS_LEVEL:
-                discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
-        resolved_by_person(x, program, segment, self.path)
-        _record_skip(t, x, program, segment, self.path, self)
+        x.phases[program.local[segment]] = SegmentPhase.DONE
+        t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
+        t.retain_payloads(x, self.value)
+        x.outputs[self.step] = self.value
+        if t.state.level >= RESUMABLE_LOOPS_LEVEL:
+            discard_loop_progress(t, x, x, segment)  # the supplied result replaces its progress
+        resolved_by_person(x, program, segment, ())
+        _record_skip(t, x, program, segment, (), self)
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("retryExecution", self.id)
@@ -240,7 +226,7 @@ class SkipStep(Command, frozen=True, tag=35):
     migrations: int = 0  # `times_migrated` when `step` was looked up; from feature level 10 on
 
     def apply(self, t: Transition) -> CommandResponse:
-        x = _live(t, self.id)
+        x = live_or_refusal(t, self.id)
         if isinstance(x, CommandRefused) or is_repetition(x, self.key):
             return x
         if self.migrations != times_migrated(x):
@@ -275,50 +261,6 @@ class SkipStep(Command, frozen=True, tag=35):
 
     def audit_description(self) -> AuditDescription:
         return AuditDescription("skipStep", self.id, f"step {self.step}")
-
-
-class ResolveWrite(Command, frozen=True, tag=44):
-    """Resolve an in-doubt write that a cleanup waits for. `value` is its result, or None if it took no effect."""
-
-    feature_level = LEVEL_0_23
-    tenant_from = ("id", "execution")
-    id: str
-    step: str
-    path: tuple[int, ...]
-    value: bytes | None
-    by: str
-    reason: str
-    key: str
-    claimed_by: str = ""
-
-    def apply(self, t: Transition) -> CommandResponse:
-        x = _live(t, self.id)
-        if isinstance(x, CommandRefused) or is_repetition(x, self.key):
-            return x
-        program = t.state.definitions[x.plan].program
-        is_blocked = x.saga is not None and x.saga.waits_for == PERSON
-        writes = list(blocking_writes(x, program)) if is_blocked else []
-        keys = [key for key, write in writes if (write.step, write.path) == (self.step, self.path)]
-        if not keys:
-            places = format_names([format_place(write.step, write.path) for _, write in writes])
-            text = f"it waits for these writes: {places}" if writes else "it is not waiting for any write"
-            return CommandRefused(
-                "conflict",
-                f"execution {x.id} does not need {format_place(self.step, self.path)} to be resolved; {text}",
-            )
-        if missing := t.state.payloads.reference_problem(x.tenant, self.value):
-            return CommandRefused("payload_unknown", missing)
-        t.touch(x, self)
-        remember_operation(x, self.key)
-        about = {"step": self.step, "took_effect": self.value is not None, **attribution_of(self)}
-        x.journal.append(operation_entry(t.now, "write_resolved", path=self.path, **about))
-        resolve_write(t, x, keys[0], self.value)
-        t.advance_cleanup(x, program)
-        return x
-
-    def audit_description(self) -> AuditDescription:
-        finding = "no effect" if self.value is None else "took effect"
-        return AuditDescription("resolveWrite", self.id, f"{finding}: {format_place(self.step, self.path)}")
 
 
 def format_place(step: str, path: tuple[int, ...]) -> str:
@@ -445,7 +387,7 @@ class ForkAt(Fork, frozen=True, tag=396):
         )
 
 
-def _live(t: Transition, id: str) -> Execution | CommandRefused:
+def live_or_refusal(t: Transition, id: str) -> Execution | CommandRefused:
     x = t.state.executions.get(id)
     return x if x is not None else CommandRefused("not_found", f"execution {id} is not running")
 

@@ -23,7 +23,8 @@ from node.coordinator.run.lifecycle.termination import (
     leave_gate,
 )
 from node.coordinator.run.recordings.recorded_events import BreakerReleased, LookupKind
-from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, note_error
+from node.coordinator.run.retries.findings import attribution_in
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, note_error, retained_key
 from node.coordinator.run.retries.retry_tracking import resolved_by_person
 from node.coordinator.run.retries.saved_progress import drop_resume
 from node.coordinator.run.sagas.compensations import register_compensation
@@ -34,6 +35,7 @@ from node.coordinator.state.executions.approval_request import DECIDED, ENDED
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import Finding
 from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import is_stopping, scope_at, scopes_of
 from node.coordinator.state.state import PauseInfo, decrement_count
@@ -242,3 +244,15 @@ def supply_result(
         scope_done(t, x, program, scope)
     if child_id is not None:
         abandon_or_cancel_child(t, child_id)
+
+
+def supply_finding(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, finding: Finding
+) -> None:
+    """Complete a waiting attempt with the result of a finding. The caller has checked `cannot_resolve`."""
+    assert finding.value is not None
+    if not finding.is_skip or retained_key(x, program, scope, attempt.segment):
+        register_compensation(t, x, program, scope, attempt, result=finding.value)
+    about = {"given": True, "resolved": not finding.is_skip or None, **attribution_in(finding)}
+    x.journal.append(operation_entry(t.now, "step_skipped", path=scope.path, step=finding.step, **about))
+    supply_result(t, x, program, scope, attempt, finding.value)

@@ -12,6 +12,7 @@ from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.lifecycle.step_rates import reserve_rate
 from node.coordinator.run.lifecycle.timeouts import start_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.retries.findings import finding_for, override_result
 from node.coordinator.run.retries.in_doubt_writes import in_doubt_write
 from node.coordinator.run.retries.saved_progress import restore_outcome
 from node.coordinator.run.transition import Transition
@@ -195,6 +196,12 @@ def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, atte
         t.mark_slot_changed(x, scope, attempt.segment)
         x.parked += 1
         return
+    if x.retry_state is not None and (finding := finding_for(x, program, scope, attempt.segment)):
+        if program.cannot_resolve(attempt.segment, scope.outputs) is None:
+            attempt.due = t.now  # The caller may be opening other steps, so the timer supplies the result.
+            park(t, x, scope, attempt, Stage.TIMER)
+            return
+        override_result(t, x, attempt, finding.step, finding.value or b"")
     if program.slots[attempt.segment] is not None and not t.read_external(
         LookupKind.SLOT, _has_slot, x, scope, attempt
     ):

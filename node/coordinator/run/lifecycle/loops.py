@@ -23,7 +23,7 @@ from node.coordinator.run.retries.loop_progress import (
     lost_progress,
     would_repeat,
 )
-from node.coordinator.run.retries.retry_tracking import is_lost
+from node.coordinator.run.retries.retry_tracking import drop_findings, is_lost
 from node.coordinator.run.retries.saved_progress import (
     discard_loop_progress,
     drop_loop,
@@ -90,6 +90,8 @@ def start_loop(
         drop_resume(t, x, attempt)
         fail_permanently(t, x, program, scope, attempt, error, None, is_loop=True)
         return
+    if progress is not None and not resumes:
+        drop_findings(x, program, attempt.segment, scope.path)
     if progress is None or not resumes:
         progress = SavedLoopProgress(spawn.digest, [b""] * count)
     if progress.outcome is not None and scope.kept is not None:

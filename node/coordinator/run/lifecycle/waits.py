@@ -9,6 +9,7 @@ from node.coordinator.run.approvals.approval_requests import open_approval
 from node.coordinator.run.approvals.decisions import APPROVAL, waiting_for
 from node.coordinator.run.encoded_values import NIL, RECEIVED, WAIT_MAX_S
 from node.coordinator.run.interventions.fork_state import remaining_wait, resume_saved_loop
+from node.coordinator.run.interventions.operator_actions import supply_finding
 from node.coordinator.run.lifecycle.activation import (
     enqueue_attempt,
     has_saved_items,
@@ -28,6 +29,7 @@ from node.coordinator.run.lifecycle.timeouts import start_step_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind, WaitRefusal
 from node.coordinator.run.retries.dead_letters import expire_dead_letter
 from node.coordinator.run.retries.failures import fail_attempt, refuse_wait
+from node.coordinator.run.retries.findings import finding_for
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.saved_progress import drop_resume
 from node.coordinator.run.transition import Transition
@@ -172,6 +174,9 @@ def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, atte
     stage = attempt.stage
     if stage == Stage.DEAD:
         expire_dead_letter(t, x, program, scope, attempt)
+        return
+    if stage == Stage.TIMER and (finding := finding_for(x, program, scope, attempt.segment)):
+        supply_finding(t, x, program, scope, attempt, finding)
         return
     if stage != Stage.BACKOFF and attempt.expires and attempt.due >= attempt.expires and not attempt.wall:
         _time_out(t, x, program, scope, attempt)

@@ -22,6 +22,7 @@ from node.coordinator.run.lifecycle.resolution import propagate_resolution, scop
 from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.retries.findings import override_result
 from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt, retain_key
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.loop_locations import with_loop_location
@@ -214,10 +215,23 @@ def redrive_dead_letter(
         t.observer.attempt_input_set(scope, attempt)
 
 
+def why_not_resolvable(level: int, program: Program, scope: Scope, segment: int) -> str:
+    """Return why no value can replace the result of a dead letter's step, or "". That of a write always can."""
+    if level >= LEVEL_0_24 and program.writes[segment]:
+        return ""
+    return program.cannot_resolve(segment, scope.outputs) or ""
+
+
 def resolve_dead_letter(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
 ) -> None:
-    """Complete the step with `value` as its result. The caller has checked that this is allowed."""
+    """Complete the step with `value` as its result. The caller has checked `why_not_resolvable`."""
+    if program.cannot_resolve(attempt.segment, scope.outputs) is not None:
+        override_result(t, x, attempt, program.last_steps[attempt.segment], value)
+        redrive_dead_letter(t, x, program, scope, attempt, None)
+        t.state.deadletters.totals.redriven -= 1
+        t.state.deadletters.totals.resolved += 1
+        return
     dead_letter = take_dead_letter(t, x, scope, attempt)
     t.state.deadletters.totals.resolved += 1
     segment = attempt.segment

@@ -9,6 +9,7 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import (
     ChildLink,
+    Finding,
     InDoubtWrite,
     LostLoop,
     RetainedKey,
@@ -18,7 +19,7 @@ from node.coordinator.state.executions.retry_state import (
 from node.coordinator.state.executions.saga import Compensation
 
 Path = tuple[int, ...]
-AnyEntry = InDoubtWrite | RetainedKey | ChildLink | LostLoop | Compensation
+AnyEntry = InDoubtWrite | Finding | RetainedKey | ChildLink | LostLoop | Compensation
 
 REPLACED: Final = "\n"
 """Starts the dictionary key of an entry whose step got an edited input. Such an entry is shown, but never reused."""
@@ -69,8 +70,9 @@ def segment_done(x: Execution, program: Program, segment: int, path: Path) -> No
     assert state is not None, "the caller has checked"
     key = place_key(program.first_steps[segment], path)
     state.lost_loops.pop(key, None)
-    if state.retained_keys:
+    if state.retained_keys or state.findings:
         state.retained_keys.pop(place_key(program.last_steps[segment], path), None)
+        state.findings.pop(place_key(program.last_steps[segment], path), None)
     if key in state.children and not state.children[key].may_be_in_doubt:
         del state.children[key]
     # Nested loops are left to the outermost one, so that the entries are not scanned for each iteration.
@@ -78,6 +80,7 @@ def segment_done(x: Execution, program: Program, segment: int, path: Path) -> No
         is_inside = belongs_to(program, segment, path)
         state.lost_loops = _without(state.lost_loops, is_inside)
         state.retained_keys = _without(state.retained_keys, is_inside)
+        state.findings = _without(state.findings, is_inside)
         state.children = _without(state.children, lambda link: is_inside(link) and not link.may_be_in_doubt)
     if not state.size and not state.loop_edits:
         x.retry_state = None
@@ -118,12 +121,19 @@ def redriven_by_person(x: Execution, program: Program, segment: int, path: Path)
         link.is_manual_retry = True
 
 
+def drop_findings(x: Execution, program: Program, segment: int, path: Path) -> None:
+    """Drop the results that people have supplied for a segment or its loop, because its input has changed."""
+    if x.retry_state is not None and x.retry_state.findings:
+        x.retry_state.findings = _without(x.retry_state.findings, belongs_to(program, segment, path))
+
+
 def input_replaced(x: Execution, program: Program, segment: int, path: Path) -> None:
     """Let a step whose input has changed use a new key, or start a new child."""
     if (state := x.retry_state) is None:
         return
     key = place_key(program.last_steps[segment], path)
     state.retained_keys.pop(key, None)
+    drop_findings(x, program, segment, path)
     if (write := state.in_doubt.pop(key, None)) is not None:
         state.in_doubt[REPLACED + key + write.key_suffix] = write
         if x.saga is not None and key in x.saga.pending:  # The earlier write needs a compensation of its own.

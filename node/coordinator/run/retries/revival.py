@@ -9,6 +9,7 @@ from typing import Any
 from node.coordinator.run.calls.rewind import why_not_rewound
 from node.coordinator.run.lifecycle.activation import make_live
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.retries.findings import journal_findings
 from node.coordinator.run.retries.legacy_retries import (
     derive_retained_keys,
     derive_retry_state,
@@ -87,6 +88,7 @@ def revive(
     derive_retained_keys(t.state, x, definition.program)
     x.generation += 1
     make_live(t, x, definition)
+    journal_findings(t.now, x)
     if x.starter is not None:
         trigger_rows_of(t.state, x.starter).retried(t, x, x.starter)
     x.journal.append(operation_entry(t.now, event, **about, generation=x.generation))

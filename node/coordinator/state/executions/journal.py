@@ -109,6 +109,11 @@ def operation_of(entry: JournalEntry) -> dict[str, Any]:
     return _decode_about(entry.text or "{}")
 
 
+def is_from_inside(error: StepError, path: tuple[int, ...]) -> bool:
+    """Return whether the error of a task at `path` is that of an iteration. The task's first step is then a loop."""
+    return len(error.path) > len(path)
+
+
 def expand(entries: Sequence[JournalEntry], plan: ControlPlan) -> Iterator[ExecutionEvent]:
     """Expand entries to events, oldest first, with `seq` starting at 1."""
     return JournalExpander(plan).feed(entries)
@@ -237,6 +242,8 @@ class JournalExpander:
         return steps[0][1] if steps else None
 
     def _failed_step(self, entry: JournalEntry) -> str | None:
+        if entry.error is not None and is_from_inside(entry.error, entry.path):
+            return self._first(entry)
         blamed = entry.error.node if entry.error is not None else None
         if self._ids is None:
             self._ids = frozenset(self._plan.step_ids)

@@ -56,6 +56,22 @@ class LostWrite(Struct, array_like=True):
             yield from filter(None, (*self.result.outputs.values(), self.result.state))
 
 
+class Finding(Struct, array_like=True, frozen=True):
+    """A person's statement about a step that has no open attempt. From feature level 21.
+
+    If the step runs again, it takes `value` as its result instead.
+    """
+
+    step: str
+    path: tuple[int, ...]
+    value: bytes | None  # None: the write had no effect. It does not count towards `Execution.held`
+    by: str
+    claimed_by: str
+    reason: str
+    is_skip: bool = False  # the step was skipped; otherwise an in-doubt write was resolved
+    is_journaled: bool = False  # an ended execution gets the journal entry when it continues
+
+
 class ChildLink(Struct, array_like=True, gc=False):
     """The child execution of a `sub_workflow` step. A retry of the step continues this execution."""
 
@@ -82,14 +98,21 @@ class RetryState(Struct, array_like=True):
     children: dict[str, ChildLink] = {}
     lost_loops: dict[str, LostLoop] = {}
     loop_edits: int = 0  # how often a loop was redriven with an edited input
-    retained_keys: dict[str, RetainedKey] = {}  # from feature level 21, like the next field
+    retained_keys: dict[str, RetainedKey] = {}  # from feature level 21, like the next fields
     lost_writes: dict[str, LostWrite] = {}  # by `lost_key`
+    findings: dict[str, Finding] = {}
 
     @property
     def size(self) -> int:
         """The number of entries."""
-        writes = len(self.in_doubt) + len(self.retained_keys) + len(self.lost_writes)
+        writes = len(self.in_doubt) + len(self.retained_keys) + len(self.lost_writes) + len(self.findings)
         return writes + len(self.children) + len(self.lost_loops)
+
+    def results(self) -> Iterator[tuple[LostWrite | Finding, bytes]]:
+        """Yield the late and the supplied results, each with its entry."""
+        for write in self.lost_writes.values():
+            yield from ((write, value) for value in write.values())
+        yield from ((each, each.value) for each in self.findings.values() if each.value is not None)
 
 
 def place_key(step: str, path: tuple[int, ...]) -> str:

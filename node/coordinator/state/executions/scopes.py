@@ -169,8 +169,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
         yield from execution.pending_start.batch
     if execution.calls is not None:
         yield from execution.calls.values()
-    for write in execution.retry_state.lost_writes.values() if execution.retry_state is not None else ():
-        yield from write.values()
+    if execution.retry_state is not None:
+        yield from (value for _, value in execution.retry_state.results())
 
 
 def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:

@@ -12,6 +12,7 @@ from node.coordinator.interface.executions import EntryKind, operation_of
 from node.coordinator.interface.recordings import recorded_events as m
 from node.coordinator.interface.rules import (
     Transition,
+    add_to_record,
     begin_again,
     child_settled,
     end_execution,
@@ -250,6 +251,7 @@ def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
     original, x = timeline.after(number), driver.x
     if "execution_retried" in done:
         parent = done["execution_retried"].get("parent")
+        _copy_findings(driver, original, context.recording.pairing_of(turn))
         if parent is not None and _may_be_retried(x):
             driver.ended_branches.clear()
             driver.apply_command(CallbackCommand(lambda t: _continue_as_child(t, x, parent)))
@@ -313,6 +315,17 @@ def _retry(
     driver.apply_command(
         c.Revive(driver.x.id, encode_execution(driver.x), by, reason, key, step, value, claimed_by)
     )
+
+
+def _copy_findings(driver: ReplayDriver, original: Execution, pairing: DefinitionPairing) -> None:
+    """Give the replay's ended record the results that people had supplied before the original was retried."""
+    context = driver.context
+    for finding in original.retry_state.findings.values() if original.retry_state and driver.x.status else ():
+        step = pairing.renamed.get(finding.step, finding.step)
+        if step in context.numbers:
+            value = context.session.decryptor.value(finding.value)
+            copy = replace(finding, step=step, value=value, is_journaled=False)
+            add_to_record(driver.x, context.definition.program, copy)
 
 
 def _give_cleanup(t: Transition, x: Execution) -> None:

@@ -149,7 +149,8 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
 class ResolveWriteBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/executions/{id}/steps/{step}/resolve`.
 
-    If the write took effect, its compensation receives `result`. `path` selects the iteration of a step in a loop.
+    If the write took effect, `result` becomes the step's result. `path` selects the iteration of a step in a loop,
+    or the number of a function's call.
     """
 
     took_effect: bool
@@ -321,9 +322,10 @@ async def skip(call: Call, body: SkipBody) -> AnyReply:
     "POST /v1/executions/{id}/steps/{step}/resolve", "resolveWrite", "result", body_optional=False
 )
 async def resolve(call: Call, body: ResolveWriteBody) -> AnyReply:
-    """State whether an in-doubt write took effect, so that the compensations or the restart can continue.
+    """State whether an in-doubt write took effect. The response is 409 unless the write is in doubt.
 
-    The write is compensated only if it took effect. The response is 409 unless `cleanup.in_doubt` lists the step.
+    A write that took effect is not sent again, and a cleanup compensates it. A failed execution continues when the last
+    write that a retry would send again is resolved in this way. After a write that had no effect, retry the execution.
     """
     if call.node.level() < LEVEL_0_23:
         raise Conflict(

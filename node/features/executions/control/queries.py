@@ -12,6 +12,7 @@ from node.coordinator.interface.views import (
     ForkOperation,
     ForkPreview,
     Operation,
+    ResolveOperation,
     ResumeOperation,
     RetryOperation,
     SkipOperation,
@@ -95,11 +96,13 @@ async def operate(
     check = None
     if isinstance(operation, ResumeOperation):
         check = RetryCheck(leader, resend_unknown=operation.resend_unknown, repeat_writes=None)
+    elif isinstance(operation, ResolveOperation):
+        check = RetryCheck(leader, skipped="" if operation.path else operation.step)
     elif isinstance(operation, RetryOperation | SkipOperation):
         check = RetryCheck(
             leader,
             resend_unknown=operation.resend_unknown,
             repeat_writes=operation.repeat_writes,
-            skipped=operation.step if isinstance(operation, SkipOperation) else "",
+            skipped=operation.step if isinstance(operation, SkipOperation) and not operation.path else "",
         )
     return await leader.operations.execute(execution_id, operation, key=key, check=check)

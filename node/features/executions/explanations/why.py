@@ -72,6 +72,8 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
             why = replace(why, to_change=problem)
         clauses, to_change = explain_ended_cleanup(x, program, why.to_change)
         why = replace(why, text=why.text + clauses, to_change=to_change)
+        if x.status == "failed" and x.error is not None:
+            why = replace(why, failed_step=x.error.node or "", failed_path=x.error.path)
         if futile := explain_futile_retry(x, program) or explain_futile_function_retry(x, program):
             why = replace(why, reasons=[futile], to_change="")
         why = replace(why, reasons=[*why.reasons, *leftover_reasons(x, program)])

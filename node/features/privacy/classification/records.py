@@ -142,6 +142,10 @@ class RecordReencryptor:
         for write in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
             write.is_unencrypted = not write.arrived_at
             write.result = write.result and await self._encrypt_late_result(write.result)
+        findings = x.retry_state.findings if x.retry_state is not None else {}
+        for place, finding in findings.items():
+            value = finding.value and await reencryptor.reencrypt_value(finding.value, recipe.classes)
+            findings[place] = replace(finding, value=value)
         x.error = self._encrypt_error(x.error)
         x.journal = [self._encrypt_entry(_without_input_hash(entry)) for entry in x.journal]
         if x.paused is not None and x.paused.by == BY_POLICY:

@@ -141,8 +141,8 @@ def located_values_of(
         yield from (LocatedValue("result", step, value, entry.path) for step, value in entry.values.items())
         if entry.item:
             yield LocatedValue("item", "", entry.item, entry.path)
-    for write in x.retry_state.lost_writes.values() if x.retry_state is not None else ():
-        yield from (LocatedValue("result", write.step, value, write.path) for value in write.values())
+    for owner, value in x.retry_state.results() if x.retry_state is not None else ():
+        yield LocatedValue("result", owner.step, value, owner.path)
     if x.calls is not None:
         yield from _history_values(x.calls)
     yield from _journal_values(x)

@@ -19,6 +19,7 @@ from node.coordinator.interface.commands import commands as c
 from node.coordinator.interface.executions import (
     STARTED,
     EntryKind,
+    Finding,
     JournalEntry,
     letter_id,
     operation_of,
@@ -139,7 +140,13 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "ParentAttempt": {FieldContent.OURS: "id on_cancel"},
     "PauseInfo": {FieldContent.TEXT: "by claimed_by", FieldContent.ERROR: "reason"},
     "TriggerOrigin": {FieldContent.OURS: "table on_full", FieldContent.TEXT: "name key batch by delivery"},
-    "RetryState": {FieldContent.OURS: "in_doubt children lost_loops retained_keys lost_writes"},
+    "RetryState": {FieldContent.OURS: "in_doubt children lost_loops retained_keys lost_writes findings"},
+    "Finding": {
+        FieldContent.OURS: "step",
+        FieldContent.RESULT: "value",
+        FieldContent.TEXT: "by claimed_by",
+        FieldContent.ERROR: "reason",
+    },
     "RetainedKey": {FieldContent.OURS: "step key_suffix late"},
     "InDoubtWrite": {FieldContent.OURS: "step key_suffix lost"},
     "LostWrite": {FieldContent.OURS: "step plan", FieldContent.TEXT: "node"},
@@ -351,7 +358,9 @@ class RecordingVisitor:
         }
 
     def _result(
-        self, found: bytes, owner: m.SettledStep | c.SkipStep | c.ResolveWrite | c.ResolveDeadLetterCommand
+        self,
+        found: bytes,
+        owner: m.SettledStep | Finding | c.SkipStep | c.ResolveWrite | c.ResolveDeadLetterCommand,
     ) -> bytes:
         if isinstance(owner, c.ResolveDeadLetterCommand):
             step = self._resolved.get(letter_id(owner.number), "")

@@ -92,6 +92,7 @@ def _steps_without_outcome(x: Execution, program: Program) -> Iterator[StepInRou
             for write in x.retry_state.lost_writes.values()
             if write.result and write.result.outputs
         ]
+        yield from [(each.step, each.path) for each in x.retry_state.findings.values() if each.value]
         yield from [(link.step, link.path) for link in x.retry_state.children.values()]
     for scope in scopes_of(x):
         active = [segment for segment, attempt in scope.attempts.items() if attempt.stage == Stage.ACTIVE]

@@ -138,6 +138,8 @@ def as_given(line: ResolvedClue, timeline: Timeline, result: TimelineResult) -> 
             )
         if event.type == "step_skipped" and event.detail.get("given"):
             by = event.detail.get("by")
+            if event.detail.get("resolved"):
+                return line.described_as("given", f"provided{f' by {by}' * bool(by)} to resolve the write")
             return line.described_as(
                 "given", f"provided by {by}, who skipped the step" if by else "provided to skip the step"
             )
