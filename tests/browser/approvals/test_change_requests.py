@@ -115,8 +115,9 @@ def test_pending_one_click_and_bulk_actions_are_not_reported_as_done(people: Ten
     for key in "j", "x":
         page.keyboard.press(key)
     page.get_by_role("toolbar").get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Cancel 1 execution").click()
     expect(said).to_contain_text("Approval is required for 1 of 1 execution.")
-    expect(said).not_to_contain_text("1 execution updated")
+    expect(said).not_to_contain_text("1 execution cancelled")
     assert people.client.get(execution.id).status == "waiting"
 
 

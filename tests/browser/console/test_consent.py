@@ -56,31 +56,6 @@ def test_a_retry_names_its_in_doubt_write_before_it_resends_it(
     assert keys(bank) == [f"{id}:pay"] * 2
 
 
-def test_a_bulk_retry_asks_once_for_all_its_in_doubt_writes(
-    editor: Page, client: SyncClient, bank: Ledger
-) -> None:
-    declined, *in_doubt = (pay(client, bank, status, batch="payments") for status in (402, 504, 504))
-    dialog, rows = editor.get_by_role("dialog"), editor.locator(".executions .extent .row")
-    editor.goto("/#/executions?tag=batch:payments&status=failed")
-    editor.evaluate(axe.Axe().axe_script)
-    for failed, decision, toast in (
-        (3, "Cancel", "2 of 3 executions not changed"),
-        (2, "Continue anyway", "2 executions updated"),
-    ):
-        expect(rows).to_have_count(failed)
-        for box in rows.get_by_role("checkbox").all():
-            box.check()
-        press(editor, f"Retry {failed}")
-        for id in in_doubt:
-            expect(dialog).to_contain_text(f"Execution {id[-10:]}: the write pay is in doubt")
-        check_page(editor, "dialog")
-        assert (client.wait(declined, timeout_s=30).status, len(bank.attempts)) == ("completed", 4)
-        press(dialog, decision)
-        expect(editor.locator(".messages")).to_contain_text(toast)
-    assert [client.wait(id, timeout_s=30).status for id in in_doubt] == ["completed"] * 2
-    assert sorted(keys(bank)[4:]) == sorted(f"{id}:pay" for id in in_doubt)
-
-
 def test_a_fork_names_the_write_that_it_repeats(editor: Page, client: SyncClient, bank: Ledger) -> None:
     editor.goto(f"/#/executions/{pay(client, bank, 200)}")
     press(editor, "Fork…")

@@ -56,7 +56,7 @@ export interface StepRunDisplay {
   isPinned?: boolean
   isStale?: boolean // the step was edited after the run
   attempt?: number
-  runs?: string // loop progress, such as 3/5
+  runs?: string // loop progress, such as "3 done, 1 failed"
 }
 
 export interface StepData extends StepRunDisplay, Record<string, unknown> {

@@ -110,7 +110,7 @@ def test_an_in_doubt_write_blocks_the_saga_until_a_person_says_that_it_took_effe
     driver.run(until=["hotel"])
     driver.fail("hotel", "outcome_unknown")
     assert (driver.ready(), driver.root.saga.waits_for) == ([], PERSON)
-    assert "it waits for these writes: hotel" in driver.apply(resolve("flight")).message
+    assert "these writes are: `hotel`" in driver.apply(resolve("flight")).message
     driver.apply(resolve("hotel", value("room 7")))
     driver.run()
     assert driver.effects[1] == ("undo_hotel", {"input": "flight result", "result": "room 7"})

@@ -12,22 +12,15 @@ import { useNow, useQuery } from "../../live"
 import { checkUnmasked, hasMasks } from "../../masks/dataClasses"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope, useReader } from "../../masks/RevealScope"
-import {
-  runWithToast,
-  CopyButton,
-  Dialog,
-  Empty,
-  Collapsible,
-  More,
-  ProblemNote,
-} from "../../components/basics"
+import { CopyButton, Empty, Collapsible, More, ProblemNote } from "../../components/basics"
 import { JsonField } from "../../components/fields/Fields"
-import { Form } from "../../components/Form"
+import { ActionButton, ConfirmDialog } from "../../components/Confirmation"
 import { JsonView } from "../../components/JsonView"
 import { listOf, useRows } from "../../components/pagination"
 import { Count, Table } from "../../components/Table"
 import { href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted } from "../../session"
+import { useDiagnosis } from "../executions/Diagnosis"
 import { Writes } from "../executions/Writes"
 import "./page.css"
 
@@ -60,19 +53,17 @@ interface DeadLetter {
   value_refused_because: string | null
   inputs?: Record<string, Json>
   item?: Json
-  in_doubt?: boolean // Release 0.22.0 omits this field and the next.
+  in_doubt: boolean
   writes?: Write[]
   /** The effect of a purge, if the step belongs to a compensation or to the finally steps. */
   if_purged?: string
 }
 
-const isInDoubt = ({ in_doubt, error }: DeadLetter) => in_doubt ?? error.code === "outcome_unknown"
-
 /** Returns the warning for a redrive with an edited input, or "" if it cannot repeat a write. */
 const editWarning = (deadLetter: DeadLetter) =>
   deadLetter.step_type === "sub_workflow"
     ? "The edited input starts a new child execution, which sends all of its writes under new idempotency keys, including those that have succeeded or are in doubt."
-    : isInDoubt(deadLetter)
+    : deadLetter.in_doubt
       ? "The write is in doubt, and the edited input sends it under a new idempotency key, so it may take effect twice."
       : ""
 
@@ -136,7 +127,6 @@ function DeadLettersPage() {
     hasMore,
     error,
     onView,
-    reload,
   } = useRows(`/v1/dead-letters${text && `?${text}`}`, DEAD_LETTERS, { by })
   const { data: grouped } = useQuery<{ groups: Group[]; groups_total: number; dead_letters: number }>(
     "/v1/dead-letters:groups",
@@ -259,7 +249,7 @@ function DeadLettersPage() {
                   {deadLetter.attempts}
                 </span>
                 <span role="gridcell" className="bad" title={messageOf(deadLetter)}>
-                  {isInDoubt(deadLetter) && <b>In doubt: </b>}
+                  {deadLetter.in_doubt && <b>In doubt: </b>}
                   <Masked text={brief(messageOf(deadLetter), 200)} />
                 </span>
               </>
@@ -269,8 +259,8 @@ function DeadLettersPage() {
             <RevealScope key={chosen}>
               <DeadLetterPanel
                 id={chosen}
+                isGone={!text && !isLoading && !hasMore && !error && !deadLetters.some(({ id }) => id === chosen)}
                 onLetter={setOpened}
-                onDone={reload}
                 onClose={() => set("letter", undefined)}
                 now={now}
               />
@@ -280,12 +270,7 @@ function DeadLettersPage() {
       )}
       <Count of="dead letter" rows={deadLetters.length} hasMore={hasMore} first="newest" />
       {bulkAction && (
-        <BulkActionDialog
-          verb={bulkAction}
-          filter={filter}
-          onClose={() => setBulkAction(undefined)}
-          onDone={reload}
-        />
+        <BulkActionDialog verb={bulkAction} filter={filter} onClose={() => setBulkAction(undefined)} />
       )}
     </div>
   )
@@ -293,18 +278,19 @@ function DeadLettersPage() {
 
 function DeadLetterPanel({
   id,
+  isGone,
   now,
   onLetter,
-  onDone,
   onClose,
 }: {
   id: string
+  isGone: boolean
   now: number
   onLetter: (deadLetter: DeadLetter | undefined) => void
-  onDone: () => void
   onClose: () => void
 }) {
   const path = apiPath("dead-letters", id)
+  // The user may be editing this input, so it is loaded once. The list and the diagnosis say what has changed.
   const { data: letter, error } = useQuery<DeadLetter>(`${path}?inputs=1`, {
     live: false,
     by: useReader().get,
@@ -316,18 +302,23 @@ function DeadLetterPanel({
   const [dialog, setDialog] = useState<keyof typeof ACTIONS>()
   const [value, setValue] = useState<Json>()
   const [filledWith, setFilledWith] = useState<Json>()
-  if (!letter)
-    return error ? (
+  const why = useDiagnosis(letter?.in_doubt ? letter.execution_id : null)
+  if (!letter || (isGone && !dialog))
+    return letter || error ? (
       <aside className="panel">
-        <ProblemNote problem={error} />
+        {letter || error?.status === 404 ? <p className="note">Dead letter {id} is no longer in the queue.</p> : <ProblemNote problem={error} />}
         <button onClick={onClose}>Close</button>
       </aside>
     ) : null
   const inputs = letter.item !== undefined ? { item: letter.item } : (letter.inputs ?? {})
+  const isCurrent = ({ in_doubt, key }: Write) =>
+    !in_doubt || !why || why.more_writes || why.writes.some((one) => one.in_doubt && one.key === key)
+  const writes = letter.writes?.filter(isCurrent)
+  const isInside = (write: Write) =>
+    write.execution_id !== letter.execution_id || write.path.length > letter.path.length
   const [only] = Object.values(inputs)
   const change = async (verb: string, body: object = {}) => {
     await postWithConsent(`${path}/${verb}`, body)
-    onDone()
     onClose()
   }
   const open = (next: keyof typeof ACTIONS) => {
@@ -374,12 +365,9 @@ function DeadLetterPanel({
       </p>
       <IfPermitted may="executions:operate">
         <div className="line">
-          <button
-            className="primary"
-            onClick={() => void runWithToast("Dead letter redriven", () => change("redrive"))}
-          >
+          <ActionButton className="primary" done="Dead letter redriven" work={() => change("redrive")}>
             Redrive
-          </button>
+          </ActionButton>
           <button
             disabled={!!letter.value_refused_because}
             title={letter.value_refused_because ?? undefined}
@@ -402,12 +390,12 @@ function DeadLetterPanel({
       {letter.input_fixed_because && (
         <p className="hint">The input cannot be edited: {letter.input_fixed_because}</p>
       )}
-      {isInDoubt(letter) && !letter.writes?.some(({ in_doubt }) => in_doubt) && (
+      {letter.in_doubt && !letter.writes?.some(({ in_doubt }) => in_doubt) && (
         <p className="note wait">
           The write is in doubt. Check the other system first. If it took effect, resolve it with its result.
         </p>
       )}
-      <Writes writes={letter.writes} execution={letter.execution_id} verb="redrive" />
+      <Writes writes={writes} execution={letter.execution_id} verb="redrive" mayResolve={writes?.some(isInside)} />
       <Collapsible title="Input" open>
         {Object.entries(inputs).map(([source, one]) => (
           <div key={source}>
@@ -434,33 +422,34 @@ function DeadLetterPanel({
         </p>
       )}
       {dialog && (
-        <Dialog title={`${ACTIONS[dialog].title} ${letter.step}`} onClose={() => setDialog(undefined)}>
-          <Form work={decide} onDone={() => setDialog(undefined)}>
-            {dialog === "purge" && letter.if_purged ? (
-              <p className="note bad">{sentence(letter.if_purged)}</p>
-            ) : (
-              <p>{ACTIONS[dialog].about}</p>
-            )}
-            {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
-            {dialog !== "purge" && (
-              <JsonField
-                label={dialog === "edit" ? "Input" : "Result"}
-                value={value}
-                onChange={setValue}
-                placeholder="null"
-                hint={
-                  dialog === "edit" && hasMasks(filledWith)
-                    ? "Enter a JSON value, and replace every masked value."
-                    : "Enter a JSON value."
-                }
-                rows={8}
-              />
-            )}
-            <footer>
-              <button className={dialog === "purge" ? "danger" : "primary"}>{ACTIONS[dialog].button}</button>
-            </footer>
-          </Form>
-        </Dialog>
+        <ConfirmDialog
+          title={`${ACTIONS[dialog].title} ${letter.step}`}
+          button={ACTIONS[dialog].button}
+          isSafe={dialog !== "purge"}
+          work={decide}
+          onClose={() => setDialog(undefined)}
+        >
+          {dialog === "purge" && letter.if_purged ? (
+            <p className="note bad">{sentence(letter.if_purged)}</p>
+          ) : (
+            <p>{ACTIONS[dialog].about}</p>
+          )}
+          {dialog === "edit" && editWarning(letter) && <p className="note wait">{editWarning(letter)}</p>}
+          {dialog !== "purge" && (
+            <JsonField
+              label={dialog === "edit" ? "Input" : "Result"}
+              value={value}
+              onChange={setValue}
+              placeholder="null"
+              hint={
+                dialog === "edit" && hasMasks(filledWith)
+                  ? "Enter a JSON value, and replace every masked value."
+                  : "Enter a JSON value."
+              }
+              rows={8}
+            />
+          )}
+        </ConfirmDialog>
       )}
     </aside>
   )
@@ -470,14 +459,13 @@ interface BulkActionProps {
   verb: "redrive" | "purge"
   filter: Record<string, string>
   onClose: () => void
-  onDone: () => void
 }
 
 /**
  * Redrives or purges all matching dead letters. It shows their count first, and leaves any that arrive later
  * untouched.
  */
-function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
+function BulkActionDialog({ verb, filter, onClose }: BulkActionProps) {
   const body = Object.keys(filter).length ? filter : { all: true }
   const [preview, setPreview] = useState<{ matched: number; up_to: string }>()
   const [problem, setProblem] = useState<Problem>()
@@ -488,30 +476,33 @@ function BulkActionDialog({ verb, filter, onClose, onDone }: BulkActionProps) {
     )
   }, [])
   const run = async () => {
-    await postWithConsent(`/v1/dead-letters:${verb}`, { ...body, up_to: preview!.up_to })
-    onDone()
-    return verb === "redrive" ? "Dead letters redriven" : "Dead letters purged"
+    const { done } = await postWithConsent<{ done: number }>(`/v1/dead-letters:${verb}`, {
+      ...body,
+      up_to: preview!.up_to,
+    })
+    return `${pluralize(done, "dead letter")} ${verb === "redrive" ? "redriven" : "purged"}`
   }
+  const title = verb === "redrive" ? "Redrive" : "Purge"
   return (
-    <Dialog title={verb === "redrive" ? "Redrive dead letters" : "Purge dead letters"} onClose={onClose}>
-      <Form work={run} onDone={onClose}>
-        <p>
-          {preview
-            ? `${pluralize(preview.matched, "dead letter")} selected.`
-            : problem
-              ? "Could not count the dead letters."
-              : "Counting…"}{" "}
-          {verb === "redrive"
-            ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys, and you are asked before one is sent again."
-            : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error. A purged compensation is given up, so its step is not undone."}
-        </p>
-        <ProblemNote problem={problem} />
-        <footer>
-          <button className={verb === "purge" ? "danger" : "primary"} disabled={!preview?.matched}>
-            {verb === "redrive" ? "Redrive" : "Purge"} {preview?.matched}
-          </button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title={`${title} dead letters`}
+      button={`${title} ${preview?.matched ?? ""}`}
+      isSafe={verb === "redrive"}
+      disabled={!preview?.matched}
+      work={run}
+      onClose={onClose}
+    >
+      <p>
+        {preview
+          ? `${pluralize(preview.matched, "dead letter")} selected.`
+          : problem
+            ? "Could not count the dead letters."
+            : "Counting…"}{" "}
+        {verb === "redrive"
+          ? "Each step runs again, with a new set of attempts. In-doubt writes keep their idempotency keys, and you are asked before one is sent again."
+          : "Each step fails with its last error. Its execution also fails, unless the workflow handles the error. A purged compensation is given up, so its step is not undone."}
+      </p>
+      <ProblemNote problem={problem} />
+    </ConfirmDialog>
   )
 }

@@ -14,7 +14,8 @@ import {
 } from "../../api"
 import { postWithConsent } from "../../consent"
 import { ShowButton } from "../../masks/RevealScope"
-import { runWithToast, Dialog } from "../../components/basics"
+import { Dialog, showToast } from "../../components/basics"
+import { ActionButton, ConfirmDialog, DecisionButton } from "../../components/Confirmation"
 import { Form } from "../../components/Form"
 import { StartLiveDialog } from "../../components/StartDialog"
 import { TextArea } from "../../components/fields/TextArea"
@@ -26,7 +27,7 @@ import { isAtBreakpoint, type StepStates } from "./replay"
 import { functionStepOf } from "../../code/source"
 import { SignalDialog } from "./SignalDialog"
 import type { DiagnosisResponse } from "./Diagnosis"
-import { Writes } from "./Writes"
+import { isResent, Writes } from "./Writes"
 
 const RETRIED = "Retrying from the failed step"
 
@@ -36,21 +37,20 @@ interface ActionsProps {
   definition: Definition | undefined
   states: StepStates
   onFork: () => void
-  onDone: () => void
 }
 
-export function Actions({ execution, inputs, definition, states, onFork, onDone }: ActionsProps) {
+export function Actions({ execution, inputs, definition, states, onFork }: ActionsProps) {
   const [dialog, setDialog] = useState<"stop" | "signal" | "start">()
   const [retrying, setRetrying] = useState<DiagnosisResponse>()
   const isLive = !ENDED.has(execution.status)
-  const run = (verb: string, done: string) =>
-    void runWithToast(done, () => postWithConsent(apiPath("executions", execution.id, verb))).then(onDone)
+  const send = (verb: string) => postWithConsent(apiPath("executions", execution.id, verb))
   const { id, workflow_id, workflow_version: version } = execution
   // If the writes cannot be listed, the node still asks for consent before it resends one.
   const retry = async () => {
     const why = await get<DiagnosisResponse>(apiPath("executions", id, "why")).catch(() => undefined)
-    if (why?.writes?.length) setRetrying(why)
-    else run("retry", RETRIED)
+    if (why?.writes.length) return setRetrying(why)
+    await send("retry")
+    showToast(RETRIED)
   }
   const edit = usePermission("workflows:write") && !functionStepOf(definition) && (
     <a
@@ -75,9 +75,9 @@ export function Actions({ execution, inputs, definition, states, onFork, onDone 
       <ShowButton />
       {edit}
       {execution.status === "failed" && !holdsMessage(execution) && !isCompensated(execution) && (
-        <button className="primary" onClick={() => void retry()}>
+        <ActionButton className="primary" done="" work={retry}>
           <RotateCcw size={14} aria-hidden="true" /> Retry
-        </button>
+        </ActionButton>
       )}
       {isCompensated(execution) && !!version && (
         <IfPermitted may="executions:start">
@@ -87,21 +87,20 @@ export function Actions({ execution, inputs, definition, states, onFork, onDone 
         </IfPermitted>
       )}
       {isLive && execution.status === "paused" && (
-        <button className="primary" onClick={() => run("resume", "Execution resumed")}>
+        <ActionButton className="primary" done="Execution resumed" work={() => send("resume")}>
           <Play size={14} aria-hidden="true" /> Resume
-        </button>
+        </ActionButton>
       )}
       {isLive && (execution.steps ?? []).filter(({ waits_for }) => isAtBreakpoint(waits_for)).length > 1 && (
         <ContinueButton execution={id} />
       )}
       {isLive && !["paused", "cancelling"].includes(execution.status) && (
-        <button
-          onClick={() =>
-            run("pause", "Execution paused. Running steps will finish, and no new steps will start.")
-          }
+        <ActionButton
+          done="Execution paused. Running steps will finish, and no new steps will start."
+          work={() => send("pause")}
         >
           <Pause size={14} aria-hidden="true" /> Pause
-        </button>
+        </ActionButton>
       )}
       {isLive && <button onClick={() => setDialog("signal")}>Signal…</button>}
       <button className={holdsMessage(execution) ? "primary" : ""} onClick={onFork}>
@@ -112,12 +111,10 @@ export function Actions({ execution, inputs, definition, states, onFork, onDone 
           <Square size={13} aria-hidden="true" /> Stop…
         </button>
       )}
-      {retrying && (
-        <RetryDialog id={id} why={retrying} onClose={() => setRetrying(undefined)} onDone={onDone} />
-      )}
+      {retrying && <RetryDialog id={id} why={retrying} onClose={() => setRetrying(undefined)} />}
       {dialog === "signal" && <SignalDialog execution={execution.id} onClose={() => setDialog(undefined)} />}
       {dialog === "stop" && (
-        <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone}>
+        <StopDialog execution={execution} onClose={() => setDialog(undefined)}>
           <TerminateWarning cleanup={execution.cleanup} definition={definition} states={states} />
         </StopDialog>
       )}
@@ -132,53 +129,38 @@ export function Actions({ execution, inputs, definition, states, onFork, onDone 
   )
 }
 
-function RetryDialog({
-  id,
-  why,
-  onClose,
-  onDone,
-}: {
-  id: string
-  why: DiagnosisResponse
-  onClose: () => void
-  onDone: () => void
-}) {
-  const resends = why.writes?.some(({ in_doubt, retry_key }) => in_doubt && retry_key)
+function RetryDialog({ id, why, onClose }: { id: string; why: DiagnosisResponse; onClose: () => void }) {
+  const resends = why.writes.some(isResent)
   const retry = async () => {
     await postWithConsent(apiPath("executions", id, "retry"), resends ? { resend_unknown: true } : {})
-    onDone()
     return RETRIED
   }
   return (
-    <Dialog title="Retry execution" onClose={onClose}>
-      <Form work={retry} onDone={onClose}>
-        <p>
-          The execution continues from its unfinished steps. Writes that have succeeded are not sent again.
-        </p>
-        <Writes writes={why.writes} execution={id} verb="retry" hasMore={why.more_writes} />
-        <footer>
-          <button className={resends ? "danger" : "primary"}>{resends ? "Retry anyway" : "Retry"}</button>
-        </footer>
-      </Form>
-    </Dialog>
+    <ConfirmDialog
+      title="Retry execution"
+      button={resends ? "Retry anyway" : "Retry"}
+      isSafe={!resends}
+      work={retry}
+      onClose={onClose}
+    >
+      <p>The execution continues from its unfinished steps. Writes that have succeeded are not sent again.</p>
+      <Writes writes={why.writes} execution={id} verb="retry" hasMore={why.more_writes} />
+    </ConfirmDialog>
   )
 }
 
 function StopDialog({
   execution,
   onClose,
-  onDone,
   children,
 }: {
   execution: Execution
   onClose: () => void
-  onDone: () => void
   children: ReactNode
 }) {
   const [reason, setReason] = useState("")
   const stop = async (verb: string) => {
     await post(apiPath("executions", execution.id, verb), { reason })
-    onDone()
     return verb === "cancel" ? "Cancelling execution" : "Execution terminated"
   }
   return (
@@ -196,12 +178,12 @@ function StopDialog({
           placeholder="Saved in the execution history"
         />
         <footer>
-          <button className="danger" value="terminate">
+          <DecisionButton className="danger" value="terminate">
             Terminate
-          </button>
-          <button className="primary" value="cancel" disabled={execution.status === "cancelling"}>
+          </DecisionButton>
+          <DecisionButton className="primary" value="cancel" disabled={execution.status === "cancelling"}>
             Cancel execution
-          </button>
+          </DecisionButton>
         </footer>
       </Form>
     </Dialog>

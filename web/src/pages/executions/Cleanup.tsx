@@ -1,29 +1,15 @@
 /** Shows the state of an execution's compensations and finally steps, and the actions that unblock them. */
 
 import { TriangleAlert, Undo2 } from "lucide-react"
-import { useState } from "react"
-import {
-  apiPath,
-  type Cleanup,
-  type Definition,
-  ENDED,
-  type Execution,
-  type Json,
-  post,
-  type StepPlace,
-} from "../../api"
-import { uploadFilesIfLarge } from "../../files"
+import { type Cleanup, type Definition, ENDED, type Execution, type Json, type StepPlace } from "../../api"
 import { pluralize } from "../../format"
 import { undoOf } from "../../graph/handlers"
 import { Masked } from "../../masks/Masked"
-import { Dialog, ExecutionId } from "../../components/basics"
-import { JsonField } from "../../components/fields/Fields"
-import { SelectField } from "../../components/fields/SimpleFields"
-import { Form } from "../../components/Form"
+import { ExecutionId } from "../../components/basics"
 import { href } from "../../route"
-import { IfPermitted } from "../../session"
 import { useDiagnosis } from "./Diagnosis"
 import { keyOf, type StepStates } from "./replay"
+import { ResolveButton } from "./ResolveDialog"
 
 const NAMED_MAX = 8
 
@@ -66,13 +52,14 @@ export function TerminateWarning({ cleanup, definition, states }: TerminateWarni
 interface CleanupProps {
   execution: Execution
   onChoose: (step: string, path?: number[]) => void
-  onDone: () => void
 }
 
-export function CleanupStatus({ execution, onChoose, onDone }: CleanupProps) {
-  const [resolving, setResolving] = useState<StepPlace>()
-  const { cleanup } = execution
+export function CleanupStatus({ execution, onChoose }: CleanupProps) {
+  const { id, cleanup } = execution
+  const writes = useDiagnosis(cleanup?.in_doubt.length ? id : null)?.writes
   if (!cleanup) return null
+  const keyOfWrite = (place: StepPlace) =>
+    writes?.find((one) => one.execution_id === id && nameOf(one) === nameOf(place))?.key ?? null
   const { compensation, compensated, remaining, running, failures, in_doubt } = cleanup
   const link = (place: StepPlace) => (
     <button className="link strong" onClick={() => onChoose(place.step, place.path)}>
@@ -106,9 +93,11 @@ export function CleanupStatus({ execution, onChoose, onDone }: CleanupProps) {
     ...in_doubt.map((write) => (
       <>
         {link(write)} is in doubt: it may have taken effect. The execution waits until you resolve it.{" "}
-        <IfPermitted may="executions:operate">
-          <button onClick={() => setResolving(write)}>Resolve…</button>
-        </IfPermitted>
+        <ResolveButton
+          key={nameOf(write)}
+          execution={id}
+          write={{ ...write, execution_id: id, key: keyOfWrite(write) }}
+        />
       </>
     )),
     compensation === "running" && running && (
@@ -137,92 +126,19 @@ export function CleanupStatus({ execution, onChoose, onDone }: CleanupProps) {
   const isBad = failures.length > 0 || compensation === "skipped"
   const Icon = isBad || in_doubt.length ? TriangleAlert : Undo2
   return (
-    <>
-      {items.length > 0 && (
-        <div
-          className={isBad ? "why bad" : in_doubt.length ? "why" : "why good"}
-          role="status"
-          aria-label="Cleanup"
-        >
-          <Icon size={16} aria-hidden="true" />
-          <ul>
-            {items.map((item, index) => (
-              <li key={index}>{item}</li>
-            ))}
-          </ul>
-        </div>
-      )}
-      {resolving && (
-        <ResolveDialog
-          id={execution.id}
-          write={resolving}
-          onClose={() => setResolving(undefined)}
-          onDone={onDone}
-        />
-      )}
-    </>
-  )
-}
-
-interface ResolveProps {
-  id: string
-  write: StepPlace
-  onClose: () => void
-  onDone: () => void
-}
-
-function ResolveDialog({ id, write, onClose, onDone }: ResolveProps) {
-  const [finding, setFinding] = useState("")
-  const [result, setResult] = useState<Json>()
-  const key = useDiagnosis(id)?.writes?.find(
-    (one) => one.execution_id === id && nameOf(one) === nameOf(write),
-  )?.key
-  const tookEffect = finding === "effect"
-  const resolve = async () => {
-    await post(apiPath("executions", id, "steps", write.step, "resolve"), {
-      path: write.path,
-      took_effect: tookEffect,
-      result: tookEffect ? await uploadFilesIfLarge(result ?? null) : undefined,
-      reason: "from the console",
-    })
-    onDone()
-    return "Write resolved"
-  }
-  return (
-    <Dialog title={`Resolve ${nameOf(write)}`} onClose={onClose}>
-      <Form work={resolve} onDone={onClose}>
-        <p>
-          Check in the other system whether this write took effect. It is compensated only if it did.{" "}
-          {key && (
-            <>
-              Its idempotency key is <code>{key}</code>.
-            </>
-          )}
-        </p>
-        <SelectField
-          label="Outcome of the write"
-          required
-          value={finding}
-          onText={setFinding}
-          options={[
-            ["", "Select…"],
-            ["effect", "It took effect"],
-            ["none", "It did not take effect"],
-          ]}
-        />
-        {tookEffect && (
-          <JsonField
-            label="Result"
-            value={result}
-            onChange={setResult}
-            placeholder="null"
-            hint="Enter a JSON value. The compensation reads it as input.result."
-          />
-        )}
-        <footer>
-          <button className="primary">Resolve</button>
-        </footer>
-      </Form>
-    </Dialog>
+    items.length > 0 && (
+      <div
+        className={isBad ? "why bad" : in_doubt.length ? "why" : "why good"}
+        role="status"
+        aria-label="Cleanup"
+      >
+        <Icon size={16} aria-hidden="true" />
+        <ul>
+          {items.map((item, index) => (
+            <li key={index}>{item}</li>
+          ))}
+        </ul>
+      </div>
+    )
   )
 }

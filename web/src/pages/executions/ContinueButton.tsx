@@ -3,7 +3,7 @@
 import { Play } from "lucide-react"
 import { apiPath, post } from "../../api"
 import { formatTime } from "../../format"
-import { runWithToast } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { IfPermitted } from "../../session"
 import { keyOf } from "./replay"
 import type { WaitReason } from "./Diagnosis"
@@ -18,14 +18,13 @@ export function ContinueButton({ execution, breakpoint }: { execution: string; b
   const done = breakpoint ? `Continued ${keyOf(breakpoint.step, breakpoint.path)}` : "Continued all steps"
   return (
     <IfPermitted may="executions:operate">
-      <button
+      <ActionButton
         className={breakpoint ? "" : "primary"}
-        onClick={() =>
-          void runWithToast(done, () => post(apiPath("executions", execution, "continue"), body))
-        }
+        done={done}
+        work={() => post(apiPath("executions", execution, "continue"), body)}
       >
         <Play size={13} aria-hidden="true" /> {breakpoint ? "Continue" : "Continue all"}
-      </button>
+      </ActionButton>
     </IfPermitted>
   )
 }

@@ -8,7 +8,8 @@ import { pluralize } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/RevealScope"
-import { runWithToast, Linked } from "../../components/basics"
+import { Linked, renderInlineCode } from "../../components/basics"
+import { ActionButton } from "../../components/Confirmation"
 import { go, href } from "../../route"
 import { IfPermitted, useSession } from "../../session"
 import { ContinueButton, describeBreakpoint } from "./ContinueButton"
@@ -35,9 +36,11 @@ export interface DiagnosisResponse {
   to_change: string
   reasons: WaitReason[]
   more: number
-  refused?: AccessDenial[] // Older nodes omit this field.
-  writes?: Write[] // Release 0.22.0 omits this field and the next.
-  more_writes?: boolean
+  refused: AccessDenial[]
+  writes: Write[]
+  more_writes: boolean
+  failed_step: string | null
+  failed_path: number[]
 }
 
 /** Polling is needed because no event reports that a step is unusually slow or that the ETA has moved. */
@@ -48,8 +51,11 @@ const MAY_OVERRUN_CODES = new Set(["running", "signal", "child"])
  * Fetch an execution's diagnosis. A finished execution has one too, as it may have access denials. Values are masked
  * unless `by` reveals them.
  */
-export function useDiagnosis(id: string, by = get) {
-  const { data, reload } = useQuery<DiagnosisResponse>(apiPath("executions", id, "why"), { gap_ms: 1000, by })
+export function useDiagnosis(id: string | null, by = get) {
+  const { data, reload } = useQuery<DiagnosisResponse>(id && apiPath("executions", id, "why"), {
+    gap_ms: 1000,
+    by,
+  })
   usePolling(
     reload,
     DIAGNOSIS_POLL_MS,
@@ -197,11 +203,13 @@ function Reasons({
         {text !== "in progress" && text && (
           <li>
             <Linked text={text} />
-            {reasons.some(({ code }) => code === "nondeterministic") && <em>: {data.to_change}</em>}
+            {reasons.some(({ code }) => code === "nondeterministic") && (
+              <em>: {renderInlineCode(data.to_change)}</em>
+            )}
             {BY_BUDGET.test(data.text) && (
               <>
                 {" "}
-                <em>{data.to_change}</em>{" "}
+                <em>{renderInlineCode(data.to_change)}</em>{" "}
                 <a
                   className="button"
                   href={href(["cost"], { tab: "budgets", tenant: who.everywhere ? who.tenant : "" })}
@@ -297,15 +305,12 @@ function Remedy({
     case "queue_paused":
       return (
         <IfPermitted may="cluster:operate">
-          <button
-            onClick={() =>
-              void runWithToast("Queue resumed", () =>
-                post(apiPath("queues", `${detail.queue ?? "default"}`, "resume")),
-              )
-            }
+          <ActionButton
+            done="Queue resumed"
+            work={() => post(apiPath("queues", `${detail.queue ?? "default"}`, "resume"))}
           >
             Resume queue
-          </button>
+          </ActionButton>
         </IfPermitted>
       )
     case "dead_letter":
@@ -317,15 +322,12 @@ function Remedy({
     case "paused":
       return (
         <IfPermitted may="executions:operate">
-          <button
-            onClick={() =>
-              void runWithToast("Execution resumed", () =>
-                postWithConsent(apiPath("executions", execution, "resume")),
-              )
-            }
+          <ActionButton
+            done="Execution resumed"
+            work={() => postWithConsent(apiPath("executions", execution, "resume"))}
           >
             Resume
-          </button>
+          </ActionButton>
         </IfPermitted>
       )
     case "child":
@@ -362,7 +364,7 @@ function Remedy({
     case "workers_paused":
       return (
         <>
-          {reason.to_change && <em>{reason.to_change}</em>}{" "}
+          {reason.to_change && <em>{renderInlineCode(reason.to_change)}</em>}{" "}
           <IfPermitted may="cluster:read">
             <a className="button" href={href(["cluster"])}>
               View nodes
@@ -371,5 +373,5 @@ function Remedy({
         </>
       )
   }
-  return reason.to_change ? <em>{reason.to_change}</em> : null
+  return reason.to_change ? <em>{renderInlineCode(reason.to_change)}</em> : null
 }

@@ -51,7 +51,7 @@ import { useStateAtEvent } from "./time-travel/useStateAtEvent"
 import { usePosition } from "./time-travel/usePosition"
 import { useLineageQuery } from "./time-travel/useLineageQuery"
 import { ExecutionValues } from "./time-travel/ExecutionValues"
-import { summarizeByStep, criticalPath, isAtBreakpoint, replay, withReportedStatus } from "./replay"
+import { describeIterations, summarizeByStep, criticalPath, isAtBreakpoint, replay, withReportedStatus } from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
@@ -289,7 +289,6 @@ export function ExecutionPage({ id }: { id: string }) {
       onOrigin={showOrigin}
       onFork={() => setForkFrom("step")}
       onClose={() => choose(undefined)}
-      onDone={reload}
     />
   )
   return (
@@ -308,7 +307,6 @@ export function ExecutionPage({ id }: { id: string }) {
           definition={definition}
           states={states}
           onFork={() => setForkFrom(past ? "event" : "step")}
-          onDone={reload}
         />
       </header>
       <dl className="facts">
@@ -380,7 +378,7 @@ export function ExecutionPage({ id }: { id: string }) {
       {reader.isOpen && <ProblemNote problem={error} />}
       <ProblemNote problem={callsError} />
       <Diagnosis execution={execution} onChoose={choose} />
-      <CleanupStatus execution={execution} onChoose={choose} onDone={reload} />
+      <CleanupStatus execution={execution} onChoose={choose} />
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
@@ -413,7 +411,7 @@ export function ExecutionPage({ id }: { id: string }) {
                     note: isAtBreakpoint(waitsFor) ? "paused at a breakpoint" : waitsFor || outcome,
                     problem: undo === "compensation failed" ? "This step was not undone." : undefined,
                     isPaused: isAtBreakpoint(waitsFor),
-                    runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
+                    runs: one && describeIterations(one),
                     isCritical: critical.has(step),
                   }
                 }}

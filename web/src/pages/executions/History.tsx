@@ -24,6 +24,8 @@ const DESCRIPTIONS: Record<string, (detail: Record<string, Json>) => string> = {
   cleanup_blocked: () => "waits until the in-doubt writes are resolved",
   cleanup_skipped: ({ steps, has_finally }) =>
     `skipped ${[...(steps as string[]).map((step) => `the compensation of ${step}`), ...(has_finally ? ["the finally steps"] : [])].join(", ")}`,
+  step_skipped: ({ given, resolved }) =>
+    resolved ? "it took the resolved result" : given ? "it took a supplied result" : "",
   late_result: ({ code }) => (code ? `it failed with ${code}` : "it succeeded"),
   write_resolved: ({ took_effect }) => (took_effect ? "it took effect" : "it did not take effect"),
 }

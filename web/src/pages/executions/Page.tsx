@@ -3,38 +3,19 @@
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import {
-  apiPath,
-  ENDED,
-  post,
-  type Problem,
-  type Status,
-  type ExecutionSummary,
-  ApprovalRequired,
-} from "../../api"
-import { askConsent, consentField } from "../../consent"
-import {
-  ago,
-  brief,
-  count,
-  duration,
-  executionDuration,
-  formatUtcTime,
-  ms,
-  pendingStart,
-  pluralize,
-  shortId,
-} from "../../format"
+import type { Status, ExecutionSummary } from "../../api"
+import { ago, brief, count, duration, executionDuration, formatUtcTime, ms, pendingStart } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { ShowButton, RevealScope } from "../../masks/RevealScope"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
-import { Empty, ExecutionId, ProblemNote, showToast, StatusMark } from "../../components/basics"
+import { Empty, ExecutionId, ProblemNote, StatusMark } from "../../components/basics"
 import { FilterField } from "../../components/fields/FilterField"
 import { Count, Table } from "../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
 import { ExampleList } from "../editor/steps/ExampleList"
+import { BulkActions } from "./bulk/BulkActions"
 import { ExecutionPage } from "./Execution"
 import { saveFilter, savedFilters } from "./savedFilters"
 import { useExecutionRows } from "./useExecutionRows"
@@ -101,6 +82,8 @@ function ExecutionsPage() {
     },
     [selected, rows],
   )
+  const selectedRows = useMemo(() => rows.filter(({ id }) => selected.has(id)), [rows, selected])
+  const isAllSelected = rows.length > 0 && selectedRows.length === rows.length
   const set = (field: string, value: string) => updateQueryParams({ [field]: value })
   return (
     <div className="page fixed">
@@ -153,9 +136,7 @@ function ExecutionsPage() {
         </div>
       </div>
       <ProblemNote problem={error} />
-      {selected.size > 0 && canOperate && (
-        <BulkActions rows={rows.filter(({ id }) => selected.has(id))} onDone={() => setSelected(new Set())} />
-      )}
+      {canOperate && <BulkActions rows={selectedRows} onClear={() => setSelected(new Set())} />}
       {!rows.length && !isLoading && !error ? (
         <Empty title={isFiltered ? "No executions match these filters" : "No executions yet"}>
           {isFiltered ? (
@@ -192,7 +173,12 @@ function ExecutionsPage() {
           head={
             <>
               <span role="columnheader">
-                <span className="unseen">Selected</span>
+                <input
+                  type="checkbox"
+                  aria-label="Select all loaded executions"
+                  checked={isAllSelected}
+                  onChange={() => setSelected(new Set(isAllSelected ? [] : rows.map(rowId)))}
+                />
               </span>
               <span role="columnheader">Status</span>
               <span role="columnheader">Workflow</span>
@@ -263,9 +249,7 @@ function ExecutionsPage() {
           )}
         />
       )}
-      <Count of="execution" rows={rows.length} hasMore={hasMore} first="newest">
-        {selected.size > 0 && `, ${selected.size} selected`}
-      </Count>
+      <Count of="execution" rows={rows.length} hasMore={hasMore} first="newest" />
     </div>
   )
 }
@@ -324,98 +308,6 @@ function SavedFilters({ query }: { query: string }) {
           <input name="name" placeholder="Save filter as…" aria-label="Save this filter as" maxLength={40} />
         </form>
       )}
-    </div>
-  )
-}
-
-// --- bulk actions ---
-
-const ACTIONS = [
-  {
-    verb: "cancel",
-    title: "Cancel",
-    fits: (row: ExecutionSummary) => !ENDED.has(row.status) && row.status !== "cancelling",
-  },
-  {
-    verb: "pause",
-    title: "Pause",
-    fits: (row: ExecutionSummary) => ["queued", "running", "waiting"].includes(row.status),
-  },
-  { verb: "resume", title: "Resume", fits: (row: ExecutionSummary) => row.status === "paused" },
-  { verb: "retry", title: "Retry", fits: (row: ExecutionSummary) => row.status === "failed" },
-] as const
-
-const CONCURRENT_REQUESTS_MAX = 8
-
-function BulkActions({ rows, onDone }: { rows: ExecutionSummary[]; onDone: () => void }) {
-  const [left, setLeft] = useState(0)
-  const run = async (chosen: ExecutionSummary[], requestFor: (id: string) => [string, object]) => {
-    const refused = new Map<string, Problem>()
-    let waits = 0
-    const sendAll = async (ids: string[]) => {
-      setLeft(ids.length)
-      const work = async () => {
-        for (let id = ids.pop(); id; id = ids.pop()) {
-          const [path, body] = requestFor(id)
-          const field = consentField(refused.get(id))
-          refused.delete(id)
-          await post(path, field ? { ...body, [field]: true } : body).catch((problem) =>
-            problem instanceof ApprovalRequired ? ++waits : refused.set(id, problem),
-          )
-          setLeft(ids.length)
-        }
-      }
-      await Promise.all(Array.from({ length: CONCURRENT_REQUESTS_MAX }, work))
-    }
-    await sendAll(chosen.map(({ id }) => id))
-    // One dialog lists all executions that need consent.
-    const unconfirmed = [...refused].filter(([, problem]) => consentField(problem))
-    const reasons = unconfirmed.map(([id, { message }]) => `Execution ${shortId(id)}: ${message}`)
-    if (reasons.length && (await askConsent(reasons))) await sendAll(unconfirmed.map(([id]) => id))
-    const [first] = refused.values()
-    if (first)
-      showToast(
-        consentField(first)
-          ? `${refused.size} of ${pluralize(chosen.length, "execution")} not changed`
-          : `${refused.size} of ${chosen.length} failed: ${first.message}`,
-        {
-          bad: true,
-          problem: first,
-        },
-      )
-    else if (chosen.length > waits) showToast(`${pluralize(chosen.length - waits, "execution")} updated`)
-    if (waits)
-      showToast(`Approval is required for ${waits} of ${pluralize(chosen.length, "execution")}.`, {
-        link: { title: "View approvals", target: href(["approvals"]) },
-      })
-    onDone()
-  }
-  return (
-    <div className="bulk" role="toolbar" aria-label="Selected executions">
-      <strong>{rows.length} selected</strong>
-      {ACTIONS.map(({ verb, title, fits }) => {
-        const chosen = rows.filter(fits)
-        return (
-          <button
-            key={verb}
-            disabled={!chosen.length || left > 0}
-            onClick={() =>
-              void run(chosen, (id) => [apiPath("executions", id, verb), { reason: "from the console" }])
-            }
-          >
-            {title} {chosen.length || ""}
-          </button>
-        )
-      })}
-      <button
-        disabled={left > 0}
-        onClick={() => void run(rows, (execution) => ["/v1/dead-letters:redrive", { execution }])}
-      >
-        Redrive dead letters
-      </button>
-      <button className="quiet" onClick={onDone}>
-        {left ? `${left} left…` : "Clear selection"}
-      </button>
     </div>
   )
 }

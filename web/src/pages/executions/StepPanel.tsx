@@ -29,6 +29,7 @@ import { AccessDenials } from "./AccessDenials"
 import { summarizeByStep, keyOf, type StepState, type StepStates } from "./replay"
 import { SkipDialog } from "./SkipDialog"
 import { isBreakpointReason, useDiagnosis } from "./Diagnosis"
+import { InDoubtItems } from "./Writes"
 
 interface StepPanelProps {
   step: string
@@ -55,12 +56,11 @@ interface StepPanelProps {
   onOrigin: (lineageQuery: LineageQuery) => void
   onFork: () => void
   onClose: () => void
-  onDone: () => void
 }
 
 export function StepPanel(props: StepPanelProps) {
   const { step, execution, definition, states, timeTravel, stateAtEvent, place, path, latest, onGo } = props
-  const { handler, winner, call, onClose, onDone } = props
+  const { handler, winner, call, onClose } = props
   const [skipping, setSkipping] = useState<StepState>()
   const node = definition?.nodes?.find(({ id }) => id === step)
   const usage = (stateAtEvent ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
@@ -83,7 +83,21 @@ export function StepPanel(props: StepPanelProps) {
     !handler &&
     call?.status !== "registered" &&
     ["completed", "failed"].includes(main?.status ?? "")
-  const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
+  const inDoubt = why?.writes.filter(
+    (one) =>
+      one.in_doubt &&
+      one.execution_id === execution.id &&
+      one.step === step &&
+      isWithin(one.path, path ?? []),
+  )
+  // The node cannot skip a failed loop as a whole, but only the step that failed in it.
+  const hasFailed =
+    execution.status === "failed" && (!props.bodies.has(step) || execution.error?.node === step)
+  const skippable = hasFailed
+    ? ["failed", "outcome_unknown"]
+    : ENDED.has(execution.status)
+      ? []
+      : ["waiting", "queued"]
   const stuck = canOperate && isNow ? all.find(({ status }) => skippable.includes(status)) : undefined
   const link = (id: string) => (
     <button className="link" onClick={() => onGo({ step: id, round: undefined })}>
@@ -170,8 +184,12 @@ export function StepPanel(props: StepPanelProps) {
       {Number(node?.data?.needed) > 1 && (
         <ApprovalProgress states={all} needed={Number(node?.data?.needed)} />
       )}
-      {why?.writes?.some((one) => one.in_doubt && one.execution_id === execution.id && one.step === step) && (
-        <p className="note wait">This step has an in-doubt write, which may have taken effect.</p>
+      {!!inDoubt?.length && (
+        <div className="note wait">
+          <ul>
+            <InDoubtItems writes={inDoubt} execution={execution.id} mayResolve />
+          </ul>
+        </div>
       )}
       <AccessDenials refusals={refusals} />
       {isNow && <StepProgress heartbeats={heartbeatsOf(execution.steps, step, path)} />}
@@ -201,12 +219,7 @@ export function StepPanel(props: StepPanelProps) {
         </Collapsible>
       )}
       {skipping && (
-        <SkipDialog
-          execution={execution.id}
-          step={skipping}
-          onClose={() => setSkipping(undefined)}
-          onDone={onDone}
-        />
+        <SkipDialog execution={execution.id} step={skipping} onClose={() => setSkipping(undefined)} />
       )}
     </aside>
   )

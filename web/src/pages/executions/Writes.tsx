@@ -1,15 +1,16 @@
 /** Shows in-doubt writes, and the writes that a retry or redrive would send with their idempotency keys. */
 
-import { useState } from "react"
 import type { Write } from "../../api"
 import { shortId } from "../../format"
 import { More } from "../../components/basics"
 import { href } from "../../route"
-import { IfPermitted } from "../../session"
 import { keyOf } from "./replay"
-import { SkipDialog } from "./SkipDialog"
+import { ResolveButton } from "./ResolveDialog"
 
 const SHOWN_MAX = 10
+export const CHECK_FIRST = "Check the other system first. If a write took effect, resolve it with its result."
+
+export const isResent = ({ in_doubt, retry_key }: Write) => in_doubt && !!retry_key
 
 interface WritesProps {
   writes: Write[] | undefined
@@ -20,7 +21,7 @@ interface WritesProps {
 const idOf = ({ execution_id, step, path, key, retry_key }: Write) =>
   `${execution_id} ${keyOf(step, path)} ${key ?? retry_key}`
 
-function WriteName({ write, execution }: { write: Write; execution: string }) {
+export function WriteName({ write, execution }: { write: Write; execution: string }) {
   return (
     <>
       <b>{keyOf(write.step, write.path)}</b>
@@ -50,7 +51,7 @@ export function InDoubtItems({ writes, execution, mayResolve }: WritesProps & { 
               <code>{write.key}</code>
             </>
           )}
-          . {mayResolve && write.resolve && <ResolveButton write={write} />}
+          . {mayResolve && write.resolve && <ResolveButton execution={execution} write={write} />}
         </li>
       ))}
       {inDoubt.length > SHOWN_MAX && (
@@ -62,49 +63,23 @@ export function InDoubtItems({ writes, execution, mayResolve }: WritesProps & { 
   )
 }
 
-/** A dead letter is resolved on its own page. A failed step is resolved by skipping it with its result. */
-function ResolveButton({ write }: { write: Write }) {
-  const [isOpen, setOpen] = useState(false)
-  const deadLetterId = /dead-letters resolve (dl-\d+)/.exec(write.resolve ?? "")?.[1]
-  return (
-    <IfPermitted may="executions:operate">
-      {deadLetterId ? (
-        <a className="button" href={href(["dead-letters"], { letter: deadLetterId })}>
-          Resolve…
-        </a>
-      ) : (
-        <button type="button" onClick={() => setOpen(true)}>
-          Resolve…
-        </button>
-      )}
-      {isOpen && (
-        <SkipDialog
-          execution={write.execution_id}
-          step={{ id: write.step, path: write.path }}
-          isInDoubt
-          onClose={() => setOpen(false)}
-        />
-      )}
-    </IfPermitted>
-  )
-}
-
 /** Lists the in-doubt writes, then the writes that the operation `verb` would send. */
 export function Writes({
   writes,
   execution,
   verb,
   hasMore,
-}: WritesProps & { verb: "retry" | "redrive"; hasMore?: boolean }) {
+  mayResolve,
+}: WritesProps & { verb: "retry" | "redrive"; hasMore?: boolean; mayResolve?: boolean }) {
   const toSend = writes?.filter(({ retry_key }) => retry_key) ?? []
   return (
     <>
       {writes?.some(({ in_doubt }) => in_doubt) && (
         <div className="note wait">
           <ul>
-            <InDoubtItems writes={writes} execution={execution} />
+            <InDoubtItems writes={writes} execution={execution} mayResolve={mayResolve} />
           </ul>
-          Check the other system first. If a write took effect, resolve it with its result.
+          {CHECK_FIRST}
         </div>
       )}
       {toSend.length > 0 && (

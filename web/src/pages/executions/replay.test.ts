@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { HistoryEvent, Json } from "../../api"
-import { summarizeByStep, criticalPath, replay, withReportedStatus } from "./replay"
+import { describeIterations, summarizeByStep, criticalPath, replay, withReportedStatus } from "./replay"
 
 const START = Date.parse("2026-01-01T00:00:00Z")
 let seq = 0
@@ -93,7 +93,8 @@ test("bodies of a loop are one step of the graph, and what is wrong in one of th
     () => event(1, "step_failed", "x", { code: "e", message: "m" }, [1]),
     () => event(2, "step_completed", "x", {}, [2]),
   )
-  expect(summarizeByStep(replay(events)).get("x")).toMatchObject({ status: "failed", runs: 3, done: 3 })
+  const summary = summarizeByStep(replay(events)).get("x")!
+  expect([summary.status, describeIterations(summary)]).toEqual(["failed", "2 done, 1 failed"])
 })
 
 test("the present overrides the history: only the leader knows what runs", () => {

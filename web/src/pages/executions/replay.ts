@@ -1,6 +1,7 @@
 /** Replays the history to get each step's state at any event, for the slider and the timeline. */
 
 import type { HistoryEvent, Step, StepStatus } from "../../api"
+import { count } from "../../format"
 
 type SpanKind = "queue" | "run" | "wait" | "retry"
 
@@ -167,7 +168,7 @@ function apply(states: StepStates, event: HistoryEvent) {
       break
     case "step_skipped":
       close(state, time)
-      state.status = "skipped"
+      state.status = detail.resolved ? "completed" : "skipped"
       break
     case "step_waiting":
       close(state, time)
@@ -254,8 +255,8 @@ export function withReportedStatus(states: StepStates, steps: Step[]): StepState
 interface StepSummary {
   status: StepStatus
   attempt: number
-  runs: number // The number of loop iterations that reached the step.
-  done: number
+  /** The number of loop iterations in which the step has each status. */
+  counts: Partial<Record<StepStatus, number>>
   took: number | null // The total run time in milliseconds.
   waitsFor: string
   undo?: UndoStatus
@@ -282,14 +283,12 @@ export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
       0,
     )
     const before = found.get(state.id)
-    const isDone = ["completed", "skipped", "failed"].includes(state.status)
     const hasPriority =
       !before || STATUS_PRIORITY.indexOf(state.status) < STATUS_PRIORITY.indexOf(before.status)
     found.set(state.id, {
       status: hasPriority ? state.status : before.status,
       attempt: Math.max(state.attempt, before?.attempt ?? 0),
-      runs: (before?.runs ?? 0) + 1,
-      done: (before?.done ?? 0) + (isDone ? 1 : 0),
+      counts: { ...before?.counts, [state.status]: (before?.counts[state.status] ?? 0) + 1 },
       undo: before?.undo && before.undo !== "compensated" ? before.undo : (state.undo ?? before?.undo),
       took: (before?.took ?? 0) + took,
       waitsFor:
@@ -299,6 +298,24 @@ export function summarizeByStep(states: StepStates): Map<string, StepSummary> {
     })
   }
   return found
+}
+
+const COUNTED: [string, StepStatus[]][] = [
+  ["done", ["completed"]],
+  ["failed", ["failed", "outcome_unknown"]],
+  ["open", ["queued", "running", "waiting"]],
+  ["skipped", ["skipped"]],
+  ["cancelled", ["cancelled"]],
+]
+
+/** Describe the iterations of a step that has run several times, such as "2 done, 1 failed". */
+export function describeIterations({ counts }: StepSummary): string | undefined {
+  const found = COUNTED.map(([word, statuses]) => ({
+    word,
+    total: statuses.reduce((sum, status) => sum + (counts[status] ?? 0), 0),
+  })).filter(({ total }) => total)
+  if (found.reduce((sum, { total }) => sum + total, 0) < 2) return undefined
+  return found.map(({ word, total }) => `${count(total)} ${word}`).join(", ")
 }
 
 /**

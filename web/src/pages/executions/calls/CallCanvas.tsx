@@ -5,7 +5,7 @@ import type { Definition } from "../../../api"
 import { count } from "../../../format"
 import { Canvas } from "../../../graph/Canvas"
 import type { StepData } from "../../../graph/StepNode"
-import { isAtBreakpoint, keyOf, type StepStates, summarizeByStep } from "../replay"
+import { describeIterations, isAtBreakpoint, keyOf, type StepStates, summarizeByStep } from "../replay"
 import { boxesOf, type CallBox, visibleBoxes } from "./callGraph"
 import { stateOfCall } from "./callStates"
 import type { FunctionCall } from "./useCalls"
@@ -61,8 +61,10 @@ function graphOf(definition: Definition, boxes: CallBox[]): Definition {
 
 function lookOf({ calls }: CallBox, states: StepStates): Partial<StepData> {
   const own = new Map(calls.map((call) => [`${call.number}`, stateOfCall(states, call)!]))
-  const [{ status, attempt, took, waitsFor, undo, runs, done }] = summarizeByStep(own).values()
+  const [summary] = summarizeByStep(own).values()
+  const { status, attempt, took, waitsFor, undo } = summary
+  const runs = describeIterations(summary)
   const isPaused = status === "waiting" && isAtBreakpoint(waitsFor)
   const note = isPaused ? "paused at a breakpoint" : (status === "waiting" && waitsFor) || undo
-  return { status, attempt, isPaused, note, ...(runs > 1 ? { runs: `${done}/${runs}` } : { took }) }
+  return { status, attempt, isPaused, note, ...(runs ? { runs } : { took }) }
 }
