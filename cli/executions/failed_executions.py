@@ -111,7 +111,7 @@ async def resolve_writes(
             reason=reason,
             by=by,
         )
-    if took_effect and any(write.execution_id != failed.id for write in failed.in_doubt):
+    if took_effect and any(write.execution_id != failed.id and write.retry_key for write in failed.in_doubt):
         with suppress(ApiError):
             return await client.retry(failed.id, reason=reason, by=by)
     return await client.get(failed.id)

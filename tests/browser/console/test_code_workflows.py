@@ -103,7 +103,7 @@ def test_many_calls_share_boxes_and_the_failing_line_is_marked(editor: Page, cli
     expect(box(page, "[699]")).to_be_visible()
     expect(page.locator(".react-flow__node")).to_have_count(12)
     page.get_by_role("list", name="Step timeline").get_by_role("button", name="set[3]").click()
-    expect(box(page, "set × 100")).to_contain_text("100/100")
+    expect(box(page, "set × 100")).to_contain_text("100 done")
     expect(lines(page, "[aria-current]")).to_contain_text("gather(*")
     page.evaluate(axe.Axe().axe_script)
     check_page(page)

@@ -30,7 +30,11 @@ def bank():
 
         def behave(request):
             n = request.body["n"]
-            status = n if n >= 400 and not any(each.body == request.body for each in sink.of(request.name)) else 200
+            status = (
+                n
+                if n >= 400 and not any(each.body == request.body for each in sink.of(request.name))
+                else 200
+            )
             return Behaviour(status=status, applies_despite_error=n == 504)
 
         sink.behave = behave
@@ -86,11 +90,9 @@ def test_a_failed_loop_shows_what_ran_and_its_in_doubt_item_is_resolved(editor, 
     expect(step_on(editor, "pay")).to_contain_text("1 done, 1 failed")
     expect(step_on(editor, "each").locator(".is-failed").first).to_be_visible()
     expect(step_on(editor, "after").locator(".is-pending").first).to_be_visible()
-    SHOT(editor, "loop")
     press(editor, "Resolve…")
     expect(editor.get_by_role("dialog", name="Resolve pay[1]")).to_contain_text(f"{id}:pay:1")
     say_it_took_effect(editor)
-    SHOT(editor, "resolve")
     press(editor, "Resolve")
     expect(status(editor)).to_have_text("completed")
     expect(step_on(editor, "pay")).to_contain_text("3 done")
@@ -118,7 +120,6 @@ def test_an_in_doubt_call_is_resolved_or_skipped(editor, client, bank, verb):
     press(editor.get_by_role("complementary"), f"{verb}…")
     if verb == "Resolve":
         say_it_took_effect(editor)
-        SHOT(editor, "call")
         press(editor, "Resolve")
     else:
         editor.get_by_role("dialog").get_by_role("textbox").fill('{"receipt": 99}')
@@ -133,12 +134,10 @@ def test_a_bulk_retry_resends_an_in_doubt_write_only_if_told_to(editor, client, 
     editor.evaluate(axe.Axe().axe_script)
     select_all(editor, "tag=batch:retry&status=failed", 2)
     expect(editor.get_by_role("button", name="Redrive dead letters")).to_be_disabled()
-    SHOT(editor, "toolbar")
     press(editor, "Retry 2…")
     expect(dialog).to_contain_text(f"pay is in doubt: {in_doubt}:pay")
     expect(dialog).to_contain_text("Check the other system first")
     check_page(editor, "dialog")
-    SHOT(editor, "bulk-retry")
     press(dialog, "Retry 1 execution")
     expect(editor.locator(".messages")).to_contain_text("1 execution retried")
     assert (client.wait(declined).status, client.get(in_doubt).status) == ("completed", "failed")
@@ -161,7 +160,6 @@ def test_a_bulk_resolve_or_fork_acts_on_the_executions_of_one_step(editor, clien
     press(editor, "Resolve 3…")
     expect(dialog.get_by_role("listitem")).to_have_count(2)
     say_it_took_effect(editor)
-    SHOT(editor, "bulk-resolve")
     press(dialog, "Resolve 2 executions")
     expect(editor.locator(".messages")).to_contain_text("2 executions resolved")
     assert [client.wait(id).final_output for id in paid] == [{"receipt": 99}] * 2
@@ -186,7 +184,6 @@ def test_a_bulk_cancel_asks_first_and_ignores_a_click_that_was_meant_for_somethi
     confirm.click(force=True)
     editor.clock.resume()
     expect(confirm).to_be_enabled()
-    SHOT(editor, "cancel")
     assert client.get(id).status == "waiting"
     confirm.click()
     assert client.wait(id, timeout_s=30).status == "cancelled"
@@ -199,14 +196,6 @@ def test_a_double_click_redrives_a_dead_letter_once(editor, client, bank):
     editor.on("request", lambda request: request.url.endswith("/redrive") and requests.append(request))
     editor.goto(f"/#/dead-letters?letter={letter.id}")
     expect(editor.get_by_role("button", name="Redrive", exact=True)).to_be_enabled()
-    SHOT(editor, "letter")
     editor.get_by_role("button", name="Redrive", exact=True).dblclick()
     expect(editor.locator(".messages > div")).to_have_text(["Dead letter redriven"])
     assert (client.wait(id).status, len(requests)) == ("completed", 1)
-
-
-def SHOT(page, name):
-    for width, height in (390, 844), (1280, 800):
-        page.set_viewport_size({"width": width, "height": height})
-        page.wait_for_timeout(400)
-        page.screenshot(path=f"/tmp/shots/{name}-{width}.png")

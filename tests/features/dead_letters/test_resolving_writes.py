@@ -14,7 +14,6 @@ from thaiyyal.client import ApiError
 
 PAID = {"receipt": 99}
 CODE = """
-    import asyncio
     from thaiyyal import workflow
 
     @workflow
@@ -97,8 +96,11 @@ def test_a_failed_loop_shows_what_ran_and_its_item_is_resolved(shop):
 
 def test_a_call_is_resolved(shop):
     id = shop.client.wait(shop.client.start(workflow_id="three", inputs={"url": shop.sink.url("call")}).id).id
-    [write] = shop.client.why(id)["writes"]
-    shop.client.resolve(id, write["step"], took_effect=True, result=PAID, path=write["path"])
+    assert (
+        "would repeat these writes"
+        in shop.cli("executions", "recover", "three", "http", "--fork", "-y", status=4).stderr
+    )
+    shop.cli("executions", "recover", "three", "http", "--took-effect", "--value", json.dumps(PAID), "-y")
     assert completed(shop, id)[1] == 99
     assert sent(shop, "call") == [1, 3, 504]
     assert set(statuses(shop, id).values()) == {"completed"}

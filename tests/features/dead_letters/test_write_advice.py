@@ -14,10 +14,10 @@ def test_why_and_retry_name_the_in_doubt_write_of_a_child(shop):
     id = shop.failed(shop.parent("child", shop.order("child", 504)))
     [key] = shop.keys("child")
     child_id, out = key.partition(":")[0], shop.cli("why", id).stdout
-    assert (out.count(key), f"skip {child_id} pay --value" in out) == (2, True)
+    assert (out.count(key), f"resolve {child_id} pay --took-effect" in out) == (2, True)
     assert f"why {child_id}" in shop.cli("get", child_id).stderr
     refused = shop.cli("retry", id, status=2).stderr
-    assert (f"skip {child_id} pay --value" in refused, "--resend-unknown" in refused) == (True, True)
+    assert (f"resolve {child_id} pay --took-effect" in refused, "--resend-unknown" in refused) == (True, True)
     assert json.loads(shop.cli("retry", id, "--json", "--resend-unknown").stdout)[0]["id"] == id
     assert (shop.client.wait(id, timeout_s=30).status, shop.keys("child")) == ("completed", [key, key])
 

@@ -40,10 +40,10 @@ def check_failed_step(state: State, x: Execution, program: Program, step: int, p
     if is_its_error and refusal is None:
         return True
     if state.level < LEVEL_0_24:
-        raise Conflict(
-            (is_its_error and refusal)
-            or f"until all nodes are upgraded, only the top-level step that failed execution {x.id} can be skipped"
-        )
+        if not is_top_level:
+            raise Conflict(f"skipping a failed item or call requires cluster feature level {LEVEL_0_24}")
+        text = f"execution {x.id} failed at step {x.error and x.error.node}; only that step can be skipped"
+        raise Conflict((is_its_error and refusal) or text)
     places = _failed_places(x, program)
     if (name, path) not in places:
         choices = [f"`{id}{' --path ' * bool(at)}{','.join(map(str, at))}`" for id, at in places[:5]]

@@ -165,3 +165,12 @@ def explain_futile_function_retry(x: Execution, program: Program) -> StepWaitRea
         to_change="fix the code, deploy it, and then start a new execution or fork this one: "
         f"thaiyyal-node executions fork {x.id} STEP --path N --version VERSION",
     )
+
+
+def failing_call(x: Execution) -> tuple[str, tuple[int, ...]] | None:
+    """Return the step and the path of the call whose error has ended the function, if one has."""
+    history = x.calls
+    if history is None or history.failed_at is None or not 0 <= history.failed_at < len(history.events):
+        return None
+    event = history.events[history.failed_at]
+    return (history.calls[event.call].step, (event.call,)) if event.kind == EventKind.FAILURE else None

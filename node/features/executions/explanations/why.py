@@ -41,6 +41,7 @@ from node.features.executions.explanations.cleanup import (
 from node.features.executions.explanations.functions import (
     explain_function,
     explain_futile_function_retry,
+    failing_call,
     function_reason,
     history_warning,
     with_location,
@@ -73,7 +74,8 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
         clauses, to_change = explain_ended_cleanup(x, program, why.to_change)
         why = replace(why, text=why.text + clauses, to_change=to_change)
         if x.status == "failed" and x.error is not None:
-            why = replace(why, failed_step=x.error.node or "", failed_path=x.error.path)
+            step, path = failing_call(x) or (x.error.node or "", x.error.path)
+            why = replace(why, failed_step=step, failed_path=path)
         if futile := explain_futile_retry(x, program) or explain_futile_function_retry(x, program):
             why = replace(why, reasons=[futile], to_change="")
         why = replace(why, reasons=[*why.reasons, *leftover_reasons(x, program)])

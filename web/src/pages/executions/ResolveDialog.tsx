@@ -9,7 +9,7 @@ import { SelectField } from "../../components/fields/SimpleFields"
 import { IfPermitted } from "../../session"
 import { keyOf } from "./replay"
 
-export type InDoubtWrite = Pick<Write, "execution_id" | "step" | "path" | "key">
+export type InDoubtWrite = Pick<Write, "execution_id" | "step" | "path" | "key"> & Partial<Write>
 
 export interface Finding {
   outcome: "" | "effect" | "none"
@@ -31,7 +31,8 @@ export async function resolveWrites(id: string, writes: InDoubtWrite[], { outcom
       ...body,
       path,
     })
-  if (!took_effect || last?.id === id) return last?.status
+  const hasHeldUpParent = writes.some(({ execution_id, retry_key }) => execution_id !== id && retry_key)
+  if (!took_effect || !hasHeldUpParent) return last?.id === id ? last.status : undefined
   // A child has the result, and its parent follows. The node refuses that if another write would be sent again.
   return post<Execution>(apiPath("executions", id, "retry"), { reason }).then(
     ({ status }) => status,
