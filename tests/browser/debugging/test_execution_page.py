@@ -75,8 +75,14 @@ def slider(page: Page) -> Locator:
     return page.get_by_role("group", name="Time travel")
 
 
-def hide_running_state(page: Page, client: SyncClient, id: str) -> None:
-    """Respond to the page only once the execution has ended, as if it were too quick to be seen running."""
+def open_failed(page: Page, client: SyncClient, id: str, query: str = "") -> None:
+    """Open a failed execution, and wait until the page has found that its history has no further events.
+
+    The page will not see the execution running again, as if that were too quick.
+    """
+    with page.expect_response(re.compile(rf"/history\?.*after={len(client.history(id))}$")):
+        page.goto(f"/#/executions/{id}{query}")
+    expect(slider(page)).to_contain_text("execution failed")
 
     def when_ended(route):
         while (response := route.fetch()).json()["finished_at"] is None:
@@ -91,9 +97,7 @@ def test_every_view_shows_the_events_of_a_quick_retry(
     editor: Page, client: SyncClient, bank: Ledger, by: str, name: str
 ) -> None:
     page, id = editor, fail_second_post(client, bank, 402)
-    page.goto(f"/#/executions/{id}")
-    expect(slider(page)).to_contain_text("execution failed")
-    hide_running_state(page, client, id)
+    open_failed(page, client, id)
     shown = {"Variables": "receipt", "Logs": "the second call has succeeded", "History": "execution retried"}
     expect(tab(page, name)).not_to_contain_text(shown[name])
     if by == "page":
@@ -118,9 +122,7 @@ def test_the_history_shows_a_write_that_someone_else_resolves(
     bank.behave = lambda _: Behaviour(status=504)
     payment = flow(step("pay", "http", ONCE, method="POST", url=bank.url("pay")))
     page, id = editor, client.wait(client.start(payment).id, timeout_s=30).id
-    page.goto(f"/#/executions/{id}?tab=history&step=pay")
-    expect(slider(page)).to_contain_text("execution failed")
-    hide_running_state(page, client, id)
+    open_failed(page, client, id, "?tab=history&step=pay")
     client.skip(id, "pay", value={"receipt": "by hand"})
     expect(slider(page)).to_contain_text("execution completed")
     expect(page.get_by_role("tabpanel")).to_contain_text("execution completed")
