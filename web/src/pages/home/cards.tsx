@@ -49,12 +49,14 @@ export function ApprovalsCard() {
 
 export function FailuresCard() {
   const { data, error } = useQuery<Failures>(FAILURES_PATH, { ...REFRESH, by: getFailures })
-  const items = data?.executions.map(({ id, workflow_id, error_message, finished_at, created_at }) => ({
-    target: href(["executions", id]),
-    title: workflow_id || "Unnamed workflow",
-    detail: error_message ?? "",
-    time: finished_at ?? created_at,
-  }))
+  const items = data?.executions.map(
+    ({ id, workflow_id, business_key, error_message, finished_at, created_at }) => ({
+      target: href(["executions", id]),
+      title: [workflow_id || "Unnamed workflow", business_key].filter(Boolean).join(" / "),
+      detail: error_message ?? "",
+      time: finished_at ?? created_at,
+    }),
+  )
   return (
     <AttentionCard
       title="Recent failures"
