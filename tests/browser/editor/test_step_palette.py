@@ -57,7 +57,7 @@ def test_steps_are_found_by_purpose_and_describe_what_they_do(editor: Page) -> N
     expect(offered.filter(has_text="wait signal")).to_have_count(1)
 
     finder(editor).fill("loop")
-    expect(offered.first).to_contain_text("once for each element")
+    expect(offered.first).to_have_accessible_description(re.compile("once for each element"))
     assert faults_of(editor) == []
     editor.keyboard.press("ArrowDown")
     editor.keyboard.press("Enter")
