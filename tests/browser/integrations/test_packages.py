@@ -309,7 +309,9 @@ def test_a_workflow_keeps_its_package_version_until_it_is_upgraded(page, client,
     expect(panel(page)).to_contain_text("Version 2.0 is available")
     types = page.get_by_role("group", name="Types")
     press(types, "acme")
-    expect(types.get_by_role("button", name="acme.greet")).to_contain_text(MARKUP)
+    expect(types.get_by_role("button", name="acme.greet")).to_have_accessible_description(
+        re.compile(re.escape(MARKUP))
+    )
     choose(page, "greet")
     hand.field("Whom").fill("Ann")
     expect(hand.field("Loudly")).to_have_count(0)

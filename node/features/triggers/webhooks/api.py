@@ -309,7 +309,7 @@ async def preview_inputs(call: Call, body: TestInputsBody) -> TestInputsResponse
         view = await call.call_leader(GetWebhook(call.caller.tenant, body.webhook))
     fills_inputs, now = call.node.level() >= LEVEL_0_24, clocks.wall()
 
-    def compute() -> Json:
+    def compute() -> Any:
         request = codec.decode(encode_json_value(asdict(body.request), "request"))
         declared = inputs_declared_by([bytes(body.workflow)]) if fills_inputs else None
         return to_json_data(delivery_inputs(body.webhook or "webhook", view, now, request, declared))
