@@ -63,7 +63,8 @@ _ADVICE: Final = (
         r"calendar: there is no calendar '(.+)'",
         "Create it first: thaiyyal-node schedules calendars set {0} --open MON-FRI",
     ),
-    (r"(?:after: )?there is no schedule '.+'", "List the schedules: thaiyyal-node schedules list"),
+    (r"after: there is no schedule '.+'", "List the schedules: thaiyyal-node schedules list"),
+    (r"there is no trigger '.+'", "List them: thaiyyal-node schedules list, or thaiyyal-node webhooks list"),
     (r"there is no webhook '.+'", "List the webhooks: thaiyyal-node webhooks list"),
     (
         r"'.+' is not among the last \d+ deliveries of '(.+)'",

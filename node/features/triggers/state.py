@@ -178,7 +178,7 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
         schedules, key = SCHEDULES.of(t.state), (self.tenant, self.name)
         existing = schedules.get(key)
         if existing is None or not existing.hook:
-            raise Refusal("not_found", f"there is no schedule {self.name!r} with a webhook")
+            raise Refusal("not_found", f"there is no webhook {self.name!r}")
         schedules[key] = replace(existing, hook=self.hook)
 
     def audit_description(self) -> AuditDescription:
@@ -198,7 +198,7 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
     def apply(self, t: Transition) -> None:
         schedules, key = SCHEDULES.of(t.state), (self.tenant, self.name)
         if key not in schedules:
-            raise Refusal("not_found", f"there is no schedule {self.name!r}")
+            raise Refusal("not_found", f"there is no trigger {self.name!r}")
         check_unreferenced(
             t.state, self.tenant, "schedule", self.name, only_required=not self.protects_deliveries
         )
@@ -239,7 +239,7 @@ class PauseScheduleCommand(Command, frozen=True, tag=123):
         key = self.tenant, self.name
         progress = SCHEDULE_PROGRESS.of(t.state).get(key)
         if progress is None:
-            raise Refusal("not_found", f"there is no schedule {self.name!r}")
+            raise Refusal("not_found", f"there is no trigger {self.name!r}")
         if self.before != progress.mark:
             raise Refusal("conflict", "the schedule was changed in the meantime; try again")
         if self.paused is None:
@@ -315,7 +315,7 @@ class PutBackfillCommand(Command, frozen=True, tag=126):
     def apply(self, t: Transition) -> Backfill:
         key, rows = (self.tenant, self.name), BACKFILLS.of(t.state)
         if key not in SCHEDULES.of(t.state):
-            raise Refusal("not_found", f"there is no schedule {self.name!r}")
+            raise Refusal("not_found", f"there is no trigger {self.name!r}")
         existing = rows.get((*key, self.id))
         if existing is not None:
             return existing

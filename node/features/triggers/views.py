@@ -96,11 +96,11 @@ def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:
     """Return a schedule after checking the caller's access to its workflow. Raises `NotFound` or `Forbidden`."""
     schedule = SCHEDULES.of(leader.state).get(key)
     if schedule is None:
-        raise NotFound(f"there is no schedule {key[1]!r}")
+        raise NotFound(f"there is no trigger {key[1]!r}")
     try:
         leader.authorizer.check_workflow(schedule.workflow)
     except NotFound:
-        raise NotFound(f"there is no schedule {key[1]!r}") from None
+        raise NotFound(f"there is no trigger {key[1]!r}") from None
     return schedule
 
 

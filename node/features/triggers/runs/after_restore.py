@@ -55,7 +55,7 @@ def skip_periods(t: Transition, skipped: Sequence[tuple[str, str, float]]) -> No
     rows = SCHEDULE_PROGRESS.of(t.state)
     for tenant, name, _ in skipped:
         if (tenant, name) not in rows:
-            raise Refusal("not_found", f"there is no schedule {name!r}")
+            raise Refusal("not_found", f"there is no trigger {name!r}")
     for tenant, name, time in skipped:
         progress = rows[tenant, name]
         gaps = tuple((max(since, time), until) for since, until in progress.gaps if until > time)

@@ -49,7 +49,7 @@ def claim_run(
     key = start.tenant, starter.name
     progress, claim = SCHEDULE_PROGRESS.of(t.state).get(key), _decode_claim(start.claim)
     if progress is None:
-        return CommandRefused("not_found", f"there is no schedule {starter.name!r}")
+        return CommandRefused("not_found", f"there is no trigger {starter.name!r}")
     if claim.step is not None:
         return _claim_messages(t, start, starter, progress, claim.step, full)
     backfill = BACKFILLS.of(t.state).get((*key, starter.batch)) if starter.batch else None
