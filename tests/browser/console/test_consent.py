@@ -9,12 +9,10 @@ from playwright.sync_api import Page, expect
 
 from tests.browser.conftest import Scene
 from tests.browser.support.editor_actions import press
-from tests.browser.support.page_checks import check_page, fact
+from tests.browser.support.page_checks import fact
 from tests.support.rigs.saga_rig import step, workflow
 from tests.support.servers.ledger import Behaviour, Ledger, ledger
 from thaiyyal.client import SyncClient
-
-axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
 
 
 @pytest.fixture

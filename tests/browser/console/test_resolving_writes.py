@@ -1,4 +1,4 @@
-"""In-doubt writes are resolved in the console, for one item, one call or many executions, and none is sent unasked."""
+"""Tests that the console resolves in-doubt items, calls and whole selections, and resends no write unasked."""
 
 from __future__ import annotations
 

@@ -318,6 +318,9 @@ class TenantScenario:
         ids["approved"] = self.start("asks", "waiting")
         do("signalExecution", id=ids["approved"], name="approval:boss", payload={"approved": True})
         self.settled(ids["approved"], "completed")
+        second = self.start("asks", "waiting")  # Paging through closed approvals needs two.
+        do("signalExecution", id=second, name="approval:boss", payload={"approved": True})
+        self.settled(second, "completed")
         self.until(f"/v1/executions/{ids['loop']}/logs", lambda found: len(found["lines"]) == 4)
 
     def steering(self) -> None:
