@@ -100,7 +100,7 @@ def print_failed(found: Sequence[FailedExecution]) -> None:
 async def resolve_writes(
     client: Client, failed: FailedExecution, *, took_effect: bool, result: Any, reason: str, by: str
 ) -> Execution:
-    """Resolve the listed writes. Retry the execution if a child has continued, unless that needs consent."""
+    """Resolve the listed writes. If a child's write took effect, retry its parent, unless that needs consent."""
     for write in failed.in_doubt:
         await client.resolve(
             write.execution_id,

@@ -14,7 +14,17 @@ from thaiyyal.client import ApiError
 
 PAID = {"receipt": 99}
 CODE = """
+    import asyncio
+    import contextlib
+
     from thaiyyal import workflow
+
+    @workflow
+    async def gathered(ctx, url: str):
+        with contextlib.suppress(Exception):
+            await ctx.call("http", method="POST", url=url, body={"n": 505})
+        calls = [ctx.call("http", method="POST", url=url, body={"n": n}) for n in (601, 602)]
+        return [each["receipt"] for each in await asyncio.gather(*calls)]
 
     @workflow
     async def three(ctx, url: str):
@@ -24,7 +34,10 @@ CODE = """
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
-    """A service that honours idempotency keys. It applies an `n` from 500 up, but responds to the key with 504 once."""
+    """A service that honours idempotency keys. It applies an `n` from 500 up, but responds to the key with 504 once.
+
+    At the end, the debugger must replay every completed execution to the same result. One command is much faster.
+    """
     folder = tmp_path_factory.mktemp("resolving")
     with (
         ledger() as sink,
@@ -39,7 +52,11 @@ def shop(tmp_path_factory):
 
         sink.behave = behave
         deploy(client, CODE)
-        yield Shop(node, client, sink)
+        shop = Shop(node, client, sink)
+        yield shop
+        if ids := [each.id for each in client.list(status="completed", limit=100).executions]:
+            summary = json.loads(shop.cli("debug", "replay", *ids, "--jobs", "1", "--json").stdout)["summary"]
+            assert summary["outcomes"]["same"] == len(ids)
 
 
 def pay(shop, name, beside=None, n="item"):
@@ -66,11 +83,10 @@ def statuses(shop, id):
 
 
 def completed(shop, id):
-    """Return the output, after checking that the debugger can replay the execution to the same result."""
+    """Return the output of an execution that completes without a write in doubt."""
     execution = shop.client.wait(id, timeout_s=30)
     assert (execution.status, execution.error) == ("completed", None)
     assert not [each for each in shop.client.why(id)["writes"] if each["in_doubt"]]
-    shop.cli("debug", "replay", id)
     return execution.final_output
 
 
@@ -106,12 +122,43 @@ def test_a_call_is_resolved(shop):
     assert set(statuses(shop, id).values()) == {"completed"}
 
 
+def test_gathered_calls_are_resolved_and_a_caught_one_does_not_hold_them_up(shop):
+    id = shop.client.start(workflow_id="gathered", inputs={"url": shop.sink.url("gathered")}).id
+    eventually(lambda: len(sent(shop, "gathered")) == 3, what="three requests")
+    shop.sink.answer_waiting()
+    assert shop.client.wait(id).status == "failed"
+    caught, *gathered = sorted(shop.client.why(id)["writes"], key=lambda write: write["path"])
+    for write in (*gathered, caught):
+        shop.client.resolve(id, write["step"], took_effect=True, result=PAID, path=write["path"])
+    assert (completed(shop, id), sent(shop, "gathered")) == ([99, 99], [505, 601, 602])
+
+
+def test_a_round_of_a_while_loop_is_resolved(shop):
+    rounds = step("rounds", "while_loop", condition="index < 3")
+    write = pay(shop, "while", n="index == 1 ? 504 : index")
+    id = shop.failed(flow(step("a", "number", value=1), rounds, write, edges="a>rounds rounds.body>pay"))
+    shop.client.resolve(id, "pay", took_effect=True, result=PAID, path=[1])
+    assert (completed(shop, id)["iterations"], sent(shop, "while")) == (3, [0, 2, 504])
+
+
+def test_a_resolved_child_does_not_continue_after_its_parent_has_handled_the_failure(shop):
+    ship = step("ship", "http", method="POST", url=shop.sink.url("orphan"), body={"n": 2})
+    child = flow(pay(shop, "orphan", n="504"), ship, edges="pay>ship")
+    shop.client.register_workflow(child, workflow_id="orphan")
+    call, fallback = step("call", "sub_workflow", workflow_id="orphan"), step("fallback", "number", value=1)
+    id = shop.client.wait(shop.client.start(flow(call, fallback, edges="call.error>fallback")).id).id
+    [write] = shop.client.why(id)["writes"]
+    assert shop.client.resolve(write["execution_id"], "pay", took_effect=True, result=PAID).status == "failed"
+    assert (completed(shop, id), sent(shop, "orphan")) == (1, [504])
+
+
 def test_parallel_writes_are_resolved_one_by_one_and_only_the_one_without_effect_is_sent_again(shop):
     id = shop.client.start(loop(shop, "parallel", [601, 602, 603, 4], max_concurrency=3)).id
     eventually(lambda: len(sent(shop, "parallel")) == 3, what="three requests")
     shop.sink.answer_waiting()
     assert shop.client.wait(id).status == "failed"
-    assert shop.client.resolve(id, "pay", took_effect=True, result=PAID, path=[0]).status == "failed"
+    large = PAID | {"document": "x" * 600_000}  # It is stored as a payload.
+    assert shop.client.resolve(id, "pay", took_effect=True, result=large, path=[0]).status == "failed"
     assert shop.client.resolve(id, "pay", took_effect=False, path=[2]).status == "failed"
     assert [each["path"] for each in shop.client.why(id)["writes"] if each["in_doubt"]] == [[1]]
     assert [statuses(shop, id)["pay", item] for item in (0, 2)] == ["completed", "failed"]
@@ -172,6 +219,7 @@ def test_a_write_is_resolved_although_its_task_has_other_results_that_were_not_s
     else:
         id = shop.client.resolve(shop.failed(workflow), "pay", took_effect=True, result=PAID).id
     assert (completed(shop, id), sent(shop, name)) == (603, [504])
+    assert statuses(shop, id)["pay",] == "completed"
 
 
 def test_a_write_in_a_loop_that_waits_as_a_dead_letter_is_resolved_before_the_redrive(shop):

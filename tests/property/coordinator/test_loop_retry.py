@@ -1,6 +1,7 @@
 """Loops that fail partway and are retried until they complete.
 
-No completed write is repeated, and an in-doubt write is retried with the same idempotency key.
+No completed write is repeated, and an in-doubt write is retried with the same idempotency key. A write that a person
+has resolved with a result, or skipped, is never sent again.
 """
 
 from __future__ import annotations
@@ -12,11 +13,15 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from node.coordinator.leader.operations.failed_steps import check_failed_step, editable_record
 from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.interventions.operation_rules import build_fork
-from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.run.retries.findings import add_to_record
+from node.coordinator.run.retries.unfinished_steps import runs_again
+from node.coordinator.state.effects import CommandRefused, ReadyAttempt
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, encode_execution
+from node.coordinator.state.executions.retry_state import Finding
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
@@ -86,6 +91,14 @@ PLANS = [
         1,
         [0],
     ),
+    make_plan(
+        [
+            Seg(body=1),
+            Seg(2, "write", scope=1, policy=retrying(2)),
+            Seg(2, "write", scope=1, policy=PAUSE_POLICY),
+        ],
+        name="tasks of two steps",
+    ),
 ]
 SegmentPath = tuple[int, tuple[int, ...]]
 
@@ -101,6 +114,7 @@ class Sink:
         room: int = 200_000,
         acts_before: int = 0,
         kept_bytes: int = 1000,
+        resolves: bool = False,
     ) -> None:
         self.plan, self.script = plan, list(script)
         self.machine = Machine(plan)
@@ -114,7 +128,10 @@ class Sink:
         self.done: dict[SegmentPath, str] = {}  # completed writes and their keys
         self.unsure: dict[SegmentPath, str] = {}
         self.live: dict[SegmentPath, frozenset[int]] = {}  # the live edges of each completed step
+        self.refused: set[SegmentPath] = set()  # writes whose last response was a refusal
         self.tolerated = 0
+        self.resolves = resolves  # whether a person resolves and skips writes
+        self.supplied: set[SegmentPath] = set()  # writes whose result a person has supplied
 
     def byte(self, below: int) -> int:
         return self.script.pop(0) % below if self.script else below - 1
@@ -135,9 +152,54 @@ class Sink:
                 continue
             was_lost = bool(is_lost)  # Retry once first, to check that the refusal sends nothing.
             del machine.finished[x.id]
+            x = self.amend(x) if self.resolves else x
             machine.do(c.Revive(x.id, encode_execution(x), "ann", "", f"k{number}"))
             x = machine.state.executions.get(x.id) or machine.finished[x.id]
         raise AssertionError("it never gets through")
+
+    def amend(self, x: Execution) -> Execution:
+        """Resolve some in-doubt writes of a failed execution, and perhaps skip the write that has failed it."""
+        state = self.machine.state
+        program = state.definitions[x.plan].program
+        x = editable_record(state, x, program)
+        for write in list(x.retry_state.in_doubt.values()) if x.retry_state else ():
+            if self.byte(4):
+                value = self.decide(x, write.step, write.path, took_effect=self.byte(4) > 0)
+                add_to_record(x, program, Finding(write.step, write.path, value, "ann", "", ""))
+        step, path = x.error.node, x.error.path
+        if step and path and (self.segment_of(step), path) in self.refused - self.supplied and self.byte(2):
+            assert not check_failed_step(state, x, program, self.plan.step_ids.index(step), path)
+            value = self.decide(x, step, path, took_effect=True)
+            add_to_record(x, program, Finding(step, path, value, "ann", "", "", is_skip=True))
+        return x
+
+    def resolve(self, x: Execution) -> None:
+        """Resolve an in-doubt write of a live execution, unless it is being sent again."""
+        writes = list(x.retry_state.in_doubt.values())
+        write = writes[self.byte(len(writes))]
+        for scope in scopes_of(x):
+            attempt = scope.attempts.get(self.segment_of(write.step)) if scope.path == write.path else None
+            if attempt is not None and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
+                return
+        value = self.decide(x, write.step, write.path, took_effect=self.byte(4) > 0)
+        fx = self.machine.do(c.ResolveWrite(x.id, write.step, write.path, value, "ann", "", ""))
+        assert not isinstance(fx.answers[0], CommandRefused)
+
+    def decide(self, x: Execution, step: str, path: tuple[int, ...], *, took_effect: bool) -> bytes | None:
+        """Note a person's finding in the model, and return the result that they supply."""
+        place = self.segment_of(step), path
+        assert place not in self.supplied, "it is in doubt again, although it was not sent again"
+        if not took_effect:
+            return None
+        self.supplied.add(place)
+        self.done[place] = ""
+        program = self.machine.state.definitions[x.plan].program
+        if not program.segments[place[0]].error_edges or runs_again(x, program, step, path, ()):
+            self.live[place] = frozenset()
+        return b"\x07"
+
+    def segment_of(self, step: str) -> int:
+        return next(each.index for each in self.plan.segments if self.plan.step_ids.index(step) in each.steps)
 
     def fork(self, x: Execution, id: str) -> Execution:
         """Fork the execution. The fork repeats all writes of the loop with its own keys."""
@@ -149,7 +211,7 @@ class Sink:
             for place, key in self.done.items()
             if place[1] == () and fork.phases[program.local[place[0]]]
         }
-        self.unsure, self.live = {}, {}
+        self.unsure, self.live, self.supplied, self.refused = {}, {}, set(), set()
         self.machine.do(c.Fork(id, encode_execution(fork), "s0", x.tenant, "ann", ""))
         return self.machine.state.executions[id]
 
@@ -158,13 +220,16 @@ class Sink:
         self.acts_before -= 1
         if self.acts_before == 0:
             do(c.RaiseLevel(LEVEL))
+        if self.resolves and x.retry_state is not None and x.retry_state.in_doubt and self.byte(4) == 0:
+            self.resolve(x)
+            return
         found = [(scope, each) for scope in scopes_of(x) for each in scope.attempts.values()]
         ready = [one for one in found if one[1].stage != Stage.LOOP]
         scope, attempt = ready[self.byte(len(ready))]
         key = (x.id, attempt.segment, scope.path, attempt.number)
         if attempt.stage == Stage.QUEUED:
             do(c.GrantWrites([key]))
-        elif attempt.stage == Stage.BACKOFF:
+        elif attempt.stage in (Stage.BACKOFF, Stage.TIMER):
             do(c.TimerFired(*key), after=100.0)
         elif attempt.stage == Stage.HELD:
             do(c.Resume(x.id, "ann", "", ""))
@@ -188,9 +253,17 @@ class Sink:
         place, key = (attempt.segment, scope.path), (x.id, attempt.segment, scope.path, attempt.number)
         is_write = self.plan.segments[attempt.segment].effect == "write"
         program = self.machine.state.definitions[x.plan].program
-        idempotency_key = task_for(
-            ReadyAttempt(x, scope, attempt, attempt.number, program), None
-        ).idempotency_key
+        task = task_for(ReadyAttempt(x, scope, attempt, attempt.number, program), None)
+        idempotency_key = task.idempotency_key
+        self.refused.discard(place)
+        if place in self.supplied:
+            assert attempt.stop is not None, "it is sent again"
+            assert attempt.stop.results == {program.last_steps[attempt.segment]: b"\x07"}
+            if self.byte(4) == 0:
+                self.machine.do(c.Lost(*key, "runner_died", "signal 9", False))
+            else:
+                self.machine.do(c.Completed(*key, done(self.plan, attempt.segment)))
+            return
         if is_write and not self.is_upgraded:
             if self.limits.loop_results_bytes_max > ITEMS:
                 assert place not in self.done, "it is sent again"
@@ -209,8 +282,10 @@ class Sink:
             self.unsure[place] = idempotency_key
             self.machine.do(c.Completed(*key, failed(None, code="http_failed")))
         elif kind == 2:
+            self.refused.update([place] * is_write)
+            step = program.last_steps[attempt.segment]
             self.unsure.pop(place, None)
-            self.machine.do(c.Completed(*key, failed(None, code="http_status", retryable=False)))
+            self.machine.do(c.Completed(*key, failed(step, code="http_status", retryable=False)))
         else:
             self.unsure.pop(place, None)
             if is_write:
@@ -251,12 +326,14 @@ class Sink:
 
 
 @in_rounds(5)
-@given(st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.sampled_from([200_000, 9]))
+@given(
+    st.sampled_from(PLANS), st.binary(min_size=10, max_size=400), st.sampled_from([200_000, 9]), st.booleans()
+)
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_completed_writes_are_not_resent_and_in_doubt_writes_keep_their_key(
-    round_, plan, script, room
+    round_, plan, script, room, resolves
 ) -> None:
-    sink = Sink(plan, script, room=room)
+    sink = Sink(plan, script, room=room, resolves=resolves)
     x = sink.run()
     if not sink.tolerated:
         sink.check()

@@ -16,6 +16,7 @@ from node.coordinator.state.executions.scopes import decided_status, is_compensa
 from node.coordinator.state.state import State
 from node.errors import Conflict
 from node.feature_levels import LEVEL_0_24
+from node.language.v2.steps.control import DETACHED
 
 Path = tuple[int, ...]
 
@@ -76,8 +77,11 @@ def _failed_places(x: Execution, program: Program) -> list[tuple[str, Path]]:
 
 
 def is_last_obstacle(x: Execution, program: Program, step: str, path: Path) -> bool:
-    """Return whether a retry of the failed execution would reach this step, and no write that is in doubt."""
-    if x.status != "failed" or is_compensated(x):
+    """Return whether a retry of the failed execution would reach this step, and no write that is in doubt.
+
+    A child continues only with its parent, which may have handled the failure, or compensated its other steps.
+    """
+    if x.status != "failed" or is_compensated(x) or (x.parent is not None and x.parent.on_cancel != DETACHED):
         return False
     reopened = set(reopened_by_retry(x.calls, program)) if x.calls is not None else set()
     others = (x.retry_state or RetryState()).in_doubt.values()

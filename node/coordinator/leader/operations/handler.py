@@ -212,7 +212,10 @@ class OperationHandler:
         """Store the finding. Continue the execution if the write took effect, and a retry needs no consent."""
         state, step, path = self._replica.state, operation.step, operation.path
         if state.level < LEVEL_0_24:
-            raise Conflict(ended_text(ended))
+            raise Conflict(
+                f"{ended_text(ended)}; resolving its writes requires cluster feature level {LEVEL_0_24}. Until "
+                "then, supply the result of a failed top-level step with `thaiyyal-node executions skip`"
+            )
         x = editable_record(state, ended, program)
         if (place := in_doubt_key(x, step, path)) is None:
             raise Conflict(not_in_doubt_text(x, step, path))

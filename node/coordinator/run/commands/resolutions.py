@@ -12,7 +12,7 @@ from node.coordinator.run.commands.operations import Revive, format_place, live_
 from node.coordinator.run.interventions.operation_rules import is_repetition, remember_operation
 from node.coordinator.run.interventions.operator_actions import supply_finding
 from node.coordinator.run.retries.dead_letters import resolve_dead_letter
-from node.coordinator.run.retries.findings import end_doubt, override_result, resolution_entry
+from node.coordinator.run.retries.findings import end_doubt, override_result, resolution_entry, store_finding
 from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.sagas.cleanup import resolve_write
@@ -141,8 +141,7 @@ def _resolve_own_write(
     state.in_doubt.pop(key, None)
     if waiting is None:
         if value is not None and is_current:
-            t.retain_payloads(x, value)
-            state.findings[key] = finding
+            store_finding(t, x, finding)
         return
     scope, attempt = waiting
     attempt.is_unsure = False
@@ -156,6 +155,7 @@ def _resolve_own_write(
     elif program.cannot_resolve(attempt.segment, scope.outputs) is None:
         supply_finding(t, x, program, scope, attempt, finding)
     else:
+        store_finding(t, x, finding)
         override_result(t, x, attempt, finding.step, value)
 
 

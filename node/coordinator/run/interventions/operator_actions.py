@@ -23,8 +23,8 @@ from node.coordinator.run.lifecycle.termination import (
     leave_gate,
 )
 from node.coordinator.run.recordings.recorded_events import BreakerReleased, LookupKind
-from node.coordinator.run.retries.findings import attribution_in
-from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, note_error, retained_key
+from node.coordinator.run.retries.findings import has_had_no_effect, supplied_entry
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, note_error
 from node.coordinator.run.retries.retry_tracking import resolved_by_person
 from node.coordinator.run.retries.saved_progress import drop_resume
 from node.coordinator.run.sagas.compensations import register_compensation
@@ -251,8 +251,7 @@ def supply_finding(
 ) -> None:
     """Complete a waiting attempt with the result of a finding. The caller has checked `cannot_resolve`."""
     assert finding.value is not None
-    if not finding.is_skip or retained_key(x, program, scope, attempt.segment):
+    if not has_had_no_effect(x, finding):
         register_compensation(t, x, program, scope, attempt, result=finding.value)
-    about = {"given": True, "resolved": not finding.is_skip or None, **attribution_in(finding)}
-    x.journal.append(operation_entry(t.now, "step_skipped", path=scope.path, step=finding.step, **about))
+    x.journal.append(supplied_entry(t.now, finding))
     supply_result(t, x, program, scope, attempt, finding.value)

@@ -25,6 +25,7 @@ from node.coordinator.run.lifecycle.termination import enforce_journal_limit
 from node.coordinator.run.lifecycle.waits import begin_wait
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.failures import fail_attempt, give_more_memory
+from node.coordinator.run.retries.findings import finding_for, has_had_no_effect, supplied_entry
 from node.coordinator.run.retries.in_doubt_writes import note_doubt, note_error
 from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.sagas.compensations import register_compensation
@@ -81,7 +82,9 @@ def apply_result(
     leave_active(t, x, program, attempt)
     _store_outputs(t, x, scope, attempt, result)
     if x.saga is not None and result.error is None and result.outputs:
-        register_compensation(t, x, program, scope, attempt)
+        finding = finding_for(x, program, scope, attempt.segment)
+        if finding is None or not has_had_no_effect(x, finding):
+            register_compensation(t, x, program, scope, attempt)
     if (
         x.retry_state is not None
         and result.error is None
@@ -167,6 +170,8 @@ def _done(
             t.count_bytes(x, len(signal[1]))
     if attempt.edited is not None or attempt.stop is not None:
         drop_edit(t, x, attempt)
+        if finding := finding_for(x, program, scope, attempt.segment):
+            x.journal.append(supplied_entry(t.now, finding))
     segment = attempt.segment
     close_attempt(t, x, program, scope, segment, SegmentPhase.DONE)
     if (

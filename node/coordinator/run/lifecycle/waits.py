@@ -175,7 +175,9 @@ def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, atte
     if stage == Stage.DEAD:
         expire_dead_letter(t, x, program, scope, attempt)
         return
-    if stage == Stage.TIMER and (finding := finding_for(x, program, scope, attempt.segment)):
+    finding = finding_for(x, program, scope, attempt.segment) if stage == Stage.TIMER else None
+    # Otherwise this is the timer of an earlier step in the task.
+    if finding is not None and program.cannot_resolve(attempt.segment, scope.outputs) is None:
         supply_finding(t, x, program, scope, attempt, finding)
         return
     if stage != Stage.BACKOFF and attempt.expires and attempt.due >= attempt.expires and not attempt.wall:

@@ -22,7 +22,7 @@ from node.coordinator.run.lifecycle.resolution import propagate_resolution, scop
 from node.coordinator.run.lifecycle.termination import fail_scope
 from node.coordinator.run.lifecycle.timeouts import suspend_timeout
 from node.coordinator.run.recordings.recorded_events import LookupKind
-from node.coordinator.run.retries.findings import override_result
+from node.coordinator.run.retries.findings import end_doubt, store_finding
 from node.coordinator.run.retries.in_doubt_writes import leaves_doubt, note_doubt, retain_key
 from node.coordinator.run.retries.legacy_retries import derive_retry_state
 from node.coordinator.run.retries.loop_locations import with_loop_location
@@ -34,6 +34,7 @@ from node.coordinator.state.executions import deadletters as dl
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, SegmentPhase, Stage
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings, operation_entry
 from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import Finding
 from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import PauseInfo
@@ -227,7 +228,11 @@ def resolve_dead_letter(
 ) -> None:
     """Complete the step with `value` as its result. The caller has checked `why_not_resolvable`."""
     if program.cannot_resolve(attempt.segment, scope.outputs) is not None:
-        override_result(t, x, attempt, program.last_steps[attempt.segment], value)
+        write = program.last_steps[attempt.segment]
+        derive_retry_state(t.state, x, program)
+        end_doubt(x, write, scope.path)
+        register_compensation(t, x, program, scope, attempt, result=value)
+        store_finding(t, x, Finding(write, scope.path, value, "", "", "", is_journaled=True))
         redrive_dead_letter(t, x, program, scope, attempt, None)
         t.state.deadletters.totals.redriven -= 1
         t.state.deadletters.totals.resolved += 1

@@ -19,6 +19,7 @@ from node.coordinator.run.lifecycle.resolution import (
 from node.coordinator.run.lifecycle.termination import enforce_journal_limit, fail_scope
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.dead_letters import create_dead_letter, note_failure
+from node.coordinator.run.retries.findings import finding_for
 from node.coordinator.run.retries.in_doubt_writes import (
     allow_repeat,
     is_still_unreachable,
@@ -193,7 +194,7 @@ def lose_attempt(
         report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
         return
     node = program.last_steps[attempt.segment]
-    if program.writes[attempt.segment]:
+    if program.writes[attempt.segment] and not finding_for(x, program, scope, attempt.segment):
         text = f"{_UNKNOWN_OUTCOME_TEXT}: {error.message}"
         fail_attempt(t, x, program, scope, attempt, StepError("outcome_unknown", text, node), None)
         enforce_journal_limit(t, x, program)

@@ -44,7 +44,7 @@ def add_to_record(x: Execution, program: Program, finding: Finding) -> None:
             x.saga.size += entry.size
 
 
-def attribution_in(finding: Finding) -> dict[str, Any]:
+def _attribution_in(finding: Finding) -> dict[str, Any]:
     """Return who has made the finding and why, for the history."""
     return {"by": finding.by, "claimed_by": finding.claimed_by, "reason": finding.reason}
 
@@ -52,7 +52,13 @@ def attribution_in(finding: Finding) -> dict[str, Any]:
 def resolution_entry(now: float, finding: Finding) -> JournalEntry:
     """Return the journal entry that says who has resolved a write, and how."""
     about = {"step": finding.step, "took_effect": finding.value is not None}
-    return operation_entry(now, "write_resolved", path=finding.path, **about, **attribution_in(finding))
+    return operation_entry(now, "write_resolved", path=finding.path, **about, **_attribution_in(finding))
+
+
+def supplied_entry(now: float, finding: Finding) -> JournalEntry:
+    """Return the journal entry that says that a step has taken the result of a finding."""
+    about = {"given": True, "resolved": not finding.is_skip or None, **_attribution_in(finding)}
+    return operation_entry(now, "step_skipped", path=finding.path, step=finding.step, **about)
 
 
 def journal_findings(now: float, x: Execution) -> None:
@@ -73,6 +79,17 @@ def finding_for(x: Execution, program: Program, scope: Scope, segment: int) -> F
         return None
     finding = x.retry_state.findings.get(place_key(program.last_steps[segment], scope.path))
     return finding if finding is not None and finding.value is not None else None
+
+
+def store_finding(t: Transition, x: Execution, finding: Finding) -> None:
+    """Store the result for a step of a live execution. It stays until the step is done, so it survives a failure."""
+    t.retain_payloads(x, finding.value or b"")
+    retry_state_of(x).findings[place_key(finding.step, finding.path)] = finding
+
+
+def has_had_no_effect(x: Execution, finding: Finding) -> bool:
+    """Return whether the finding skips a step that was not in doubt, which therefore needs no compensation."""
+    return finding.is_skip and place_key(finding.step, finding.path) not in retry_state_of(x).retained_keys
 
 
 def override_result(t: Transition, x: Execution, attempt: Attempt, step: str, value: bytes) -> None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.retries.findings import finding_for
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import (
     UNKNOWN_OUTCOME,
@@ -177,6 +178,8 @@ def note_error(
     A loss may be noticed only after a long outage, so the doubt then dates from when the attempt became ready.
     """
     if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
+        return
+    if finding_for(x, program, scope, attempt.segment):  # The task does not send the write.
         return
     step = program.last_steps[attempt.segment]
     if error is None or leaves_doubt(t.state.level, program, attempt, error):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import in_doubt_writes, write_errors
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
+from node.coordinator.state.executions.retry_state import Finding, LostWrite, RetryState
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from node.features.debugging.bundles.format import builder, visitor
 from node.features.debugging.bundles.format.builder import build_bundle as made_of
@@ -29,6 +30,7 @@ from node.features.debugging.bundles.format.vocabulary import CODES
 from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.features.debugging.recordings.lineage.job import LineageJob
 from node.language import codec
+from node.language.messages import SegmentResult
 from node.language.values import (
     Bytes,
     Int64,
@@ -76,6 +78,20 @@ def test_each_field_of_a_recording_that_has_texts_or_bytes_is_classified():
     )
     listed = {(kind, name) for kind, of in visitor.FIELDS.items() for name in " ".join(of.values()).split()}
     assert listed == found.keys()
+
+
+def test_supplied_and_late_results_are_visited_like_other_values():
+    class Blanking(visitor.RecordingVisitor):
+        def result(self, step, encoded):
+            return b"blank"
+
+        def step_id(self, step):
+            return "pay"
+
+    late = LostWrite("pay", (), b"", 0, None, True, False, 1.0, SegmentResult({0: b"card"}, (), None, {}))
+    finding = Finding("pay", (), b"card", "ann", "", "")
+    state = Blanking().visit(RetryState(lost_writes={"0#1": late}, findings={"pay": finding}))
+    assert [value for _, value in state.results()] == [b"blank", b"blank"]
 
 
 def test_an_unclassified_field_is_treated_as_user_data():

@@ -140,7 +140,10 @@ FIELDS: Final[dict[str, dict[FieldContent, str]]] = {
     "ParentAttempt": {FieldContent.OURS: "id on_cancel"},
     "PauseInfo": {FieldContent.TEXT: "by claimed_by", FieldContent.ERROR: "reason"},
     "TriggerOrigin": {FieldContent.OURS: "table on_full", FieldContent.TEXT: "name key batch by delivery"},
-    "RetryState": {FieldContent.OURS: "in_doubt children lost_loops retained_keys lost_writes findings"},
+    "RetryState": {
+        FieldContent.OURS: "in_doubt children lost_loops retained_keys",
+        FieldContent.BY_PLACE: "lost_writes findings",
+    },
     "Finding": {
         FieldContent.OURS: "step",
         FieldContent.RESULT: "value",
