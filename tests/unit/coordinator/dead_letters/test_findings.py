@@ -1,6 +1,7 @@
 """A supplied result that only a runner can apply, because its task has other steps, is never lost."""
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries.findings import add_to_record
@@ -8,14 +9,15 @@ from node.coordinator.state.executions.execution import Stage, encode_execution
 from node.coordinator.state.executions.retry_state import Finding
 from node.coordinator.state.feature_levels import LEVEL
 from node.language.messages import StepPolicy
-from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying, waits
+from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, retrying, waits
 
 VALUE = b"\x07"
 DEAD_LETTER = StepPolicy(on_exhausted="dead_letter")
 
 
-def started(*segments):
+def started(*segments, undoes=None):
     plan = make_plan(segments)
+    plan = replace(plan, bodies=tuple(replace(body, undoes=undoes) for body in plan.bodies))
     machine = Machine(plan)
     machine.do(c.RaiseLevel(LEVEL))
     return machine, plan, machine.start(plan)
@@ -60,3 +62,13 @@ def test_the_timer_of_an_earlier_step_does_not_end_the_task_of_a_skipped_step():
     machine.do(c.TimerFired(x.id, 0, (), machine.attempt(x, 0).number), after=1.0)
     attempt = machine.attempt(x, 0)
     assert (attempt.stage, attempt.stop.results) == (Stage.ACTIVE, {"s2": VALUE})
+
+
+def test_a_refused_write_that_is_skipped_gets_no_compensation():
+    machine, plan, x = started(Seg(effect="write"), Seg(after=[(0, "if")]), Seg(scope=1), undoes=0)
+    machine.report(x, 0, failed("s0", code="http_status", retryable=False))
+    program = machine.fx.finished[0].definition.program
+    add_to_record(x, program, Finding("s0", (), VALUE, "ann", "", "", is_skip=True))
+    x = retried(machine, x)
+    machine.report(x, 0, done(plan, 0, VALUE, live=[0]))
+    assert (x.status, x.saga.pending) == ("", {})
