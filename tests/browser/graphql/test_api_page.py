@@ -236,6 +236,7 @@ def test_the_copied_curl_command_runs_in_a_shell_and_contains_no_token(
 
 
 def test_a_token_can_be_made_for_documents_only(page: playwright.Page) -> None:
+    page.set_viewport_size({"width": 1400, "height": 4000})  # The table renders only the rows in view.
     page.goto("/#/access")
     press(page, "Create token…")
     page.get_by_label("Name").fill("wallboard")
