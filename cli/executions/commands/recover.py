@@ -14,7 +14,6 @@ Examples:
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Any
 
 import click
 
@@ -104,17 +103,20 @@ def command(
         return
     confirm(_question(found, retry, took_effect, fork, resend_unknown), yes)
     by_id = {each.id: each for each in found}
-    about: dict[str, Any] = {"reason": reason, "by": by}
 
     async def change(client: Client, id: str) -> Execution:
         if retry:
-            return await client.retry(id, resend_unknown=resend_unknown, repeat_writes=repeat_writes, **about)
+            return await client.retry(
+                id, resend_unknown=resend_unknown, repeat_writes=repeat_writes, reason=reason, by=by
+            )
         if fork:
             path = by_id[id].path
             return await client.fork(
-                id, step, path=path, version=version, repeat_writes=repeat_writes, **about
+                id, step, path=path, version=version, repeat_writes=repeat_writes, reason=reason, by=by
             )
-        return await resolve_writes(client, by_id[id], took_effect=took_effect, result=result, **about)
+        return await resolve_writes(
+            client, by_id[id], took_effect=took_effect, result=result, reason=reason, by=by
+        )
 
     outcomes = change_each(addresses, list(by_id), change, raises=False)
     show_changed(outcomes, as_json=as_json, repeat_flag="--repeat-writes")
