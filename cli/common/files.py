@@ -144,6 +144,8 @@ def _value_in(path: str) -> ParsedArgument:
     """Read a value from a file. A JSON or YAML file must parse; any other file is tried as JSON, then as text."""
     text = read_text(path)
     form = _FORMS.get(Path(path).suffix.lower())
+    if form == "yaml" and not text.strip():  # YAML would read the result of a failed export as null.
+        raise InvalidDocumentFile(path, "it is empty; for no value, write null in it", None)
     if form is not None:
         return ParsedArgument(_read(path, text, form).value, text)
     return ParsedArgument(json_or_text(text), text)
