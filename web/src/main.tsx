@@ -14,6 +14,10 @@ import { go, HOME, href, useRoute } from "./route"
 import { SessionGate } from "./session"
 import { Shell } from "./shell"
 
+/** The errors of the scripts and styles that are loaded on demand. */
+const loadErrors = new WeakSet<Error>()
+addEventListener("vite:preloadError", ({ payload }) => loadErrors.add(payload))
+
 /** Catches rendering errors, so that a bug in one page leaves the others usable. */
 class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }> {
   state: { error?: Error } = {}
@@ -21,10 +25,14 @@ class ErrorBoundary extends Component<{ children: ReactNode }, { error?: Error }
 
   render() {
     if (!this.state.error) return this.props.children
+    const isNotLoaded = loadErrors.has(this.state.error)
     return (
-      <Empty title="Something went wrong on this page">
-        {this.state.error.message}
-        <br />
+      <Empty title={isNotLoaded ? "This page could not be loaded" : "Something went wrong on this page"}>
+        <p>
+          {isNotLoaded
+            ? "The node is not responding, or it has been upgraded. Reload when the node is running."
+            : this.state.error.message}
+        </p>
         <button onClick={() => location.reload()}>Reload</button>
       </Empty>
     )

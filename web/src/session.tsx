@@ -20,6 +20,7 @@ import { refetchAll, useQuery } from "./live"
 import { redirectLoginResult, goToIssuer, describeProblem } from "./login"
 import { HOME, href } from "./route"
 import { logIn, logOut, watchActivity } from "./sessions"
+import { renderInlineCode } from "./components/inlineCode"
 
 export type Permission =
   | "look"
@@ -108,7 +109,7 @@ function OtherRegion({ problem }: { problem: Problem }) {
   return (
     <div className="login">
       <p role="status">
-        This tenant is served in another region: {problem.message}. Opening{" "}
+        This tenant is served in another region: {renderInlineCode(problem.message)}. Opening{" "}
         <a href={target}>{problem.regionUrl}</a>, where you may need to log in again.
       </p>
     </div>

@@ -80,7 +80,9 @@ export function Form({ work, onDone, children }: FormProps) {
         event.preventDefault()
         const form = event.currentTarget
         if (!form.contains(event.target as Node)) return
-        const button = form.querySelector<HTMLButtonElement>("footer .primary, footer .danger:only-child")
+        const button = form.querySelector<HTMLButtonElement>(
+          "footer .primary, footer .danger:last-child:not([type=button])",
+        )
         if (!button?.disabled) form.requestSubmit(button)
       }}
     >

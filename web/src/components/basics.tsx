@@ -355,7 +355,7 @@ export function Toasts() {
         <div key={message.id} className={message.bad ? "bad" : ""}>
           {message.problem?.wantsFreshLogin ? (
             <FreshLogin problem={message.problem} />
-          ) : message.problem ? (
+          ) : message.bad ? (
             renderInlineCode(message.text)
           ) : (
             message.text

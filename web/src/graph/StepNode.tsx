@@ -31,6 +31,7 @@ import {
 } from "lucide-react"
 import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
+import { LongName } from "../components/LongName"
 import { duration } from "../format"
 import { Masked } from "../masks/Masked"
 import { type Phase, UNDO_PORT } from "./handlers"
@@ -166,7 +167,9 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
         <Icon size={15} aria-hidden="true" />
       </span>
       <span className="names">
-        <b>{data.label || id || "(no ID)"}</b>
+        <b>
+          <LongName name={data.label || id || "(no ID)"} />
+        </b>
         {resultText ? (
           <small className={data.error ? "given bad" : "given"}>
             {data.runs && <>{data.runs} · </>}

@@ -3,9 +3,10 @@
 import { useState } from "react"
 import { apiPath, post, type Problem } from "../api"
 import { ProblemNote, showToast } from "../components/basics"
-import { refetchAll } from "../live"
+import { refetchAfterAction } from "../live"
 import { usePermission } from "../session"
 import type { Integration } from "./integrations"
+import { renderInlineCode } from "../components/inlineCode"
 import "./packages.css"
 
 interface InstallButtonProps {
@@ -28,7 +29,7 @@ export function InstallButton({ title, verb = "Install", install, onInstalled }:
     try {
       await install()
       showToast(`Installed ${title}`)
-      refetchAll()
+      refetchAfterAction()
       onInstalled?.()
     } catch (error) {
       setProblem(error as Problem)
@@ -44,10 +45,10 @@ export function InstallButton({ title, verb = "Install", install, onInstalled }:
         <div className="install-problem">
           {problem.code === "package_invalid" ? (
             <div className="note bad" role="alert">
-              <strong>Could not install {title}.</strong> {problem.advice}
+              <strong>Could not install {title}.</strong> {renderInlineCode(problem.advice)}
               <details>
                 <summary>Details</summary>
-                {problem.message}
+                {renderInlineCode(problem.message)}
               </details>
             </div>
           ) : (

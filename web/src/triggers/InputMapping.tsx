@@ -4,6 +4,7 @@ import { type ReactNode, useState } from "react"
 import type { Definition, Json } from "../api"
 import { InputField, inputsOf, JsonField, LanguageVersionContext } from "../components/fields/Fields"
 import { withField } from "../packages/api"
+import { renderInlineCode } from "../components/inlineCode"
 
 interface InputMappingProps {
   /** The definition of the workflow. */
@@ -54,7 +55,7 @@ export function InputMapping({ definition, inputs, onChange, isOptional, hint, p
           />
         )}
       </LanguageVersionContext>
-      <small className={problem ? "bad" : ""}>{problem || hint}</small>
+      <small className={problem ? "bad" : ""}>{problem ? renderInlineCode(problem) : hint}</small>
     </fieldset>
   )
 }

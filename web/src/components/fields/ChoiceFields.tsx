@@ -4,6 +4,7 @@ import { useId } from "react"
 import type { Json } from "../../api"
 import { textOf } from "../../json"
 import { SelectField } from "./SimpleFields"
+import { renderInlineCode } from "../inlineCode"
 
 interface ChoiceProps {
   label: string
@@ -75,7 +76,7 @@ export function MultiChoiceField({
         ))}
       </div>
       <small id={`${id}-hint`} className={problem ? "bad" : ""}>
-        {problem || hint}
+        {problem ? renderInlineCode(problem) : hint}
       </small>
     </div>
   )

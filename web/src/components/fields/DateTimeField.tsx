@@ -4,6 +4,7 @@ import { useEffect, useId, useMemo, useRef, useState } from "react"
 import type { Json } from "../../api"
 import { textOf } from "../../json"
 import { localTimeAt, timestampsOf, browserTimeZone, zones } from "../timeZones"
+import { renderInlineCode } from "../inlineCode"
 
 interface DateTimeFieldProps {
   label: string
@@ -74,7 +75,7 @@ export function DateTimeField({ label, value, onChange, hint, problem, required 
         </select>
       )}
       <small id={`${id}-hint`} className={errorMessage ? "bad" : ""}>
-        {errorMessage || [hint, textOf(value)].filter(Boolean).join("; ")}
+        {errorMessage ? renderInlineCode(errorMessage) : [hint, textOf(value)].filter(Boolean).join("; ")}
       </small>
     </div>
   )

@@ -11,6 +11,7 @@ import { DateTimeField } from "./DateTimeField"
 import { FileAbbreviator } from "./fileAbbreviator"
 import { TextField } from "./SimpleFields"
 import { TextArea } from "./TextArea"
+import { renderInlineCode } from "../inlineCode"
 
 /** Parse JSON, or return undefined if it is invalid. */
 function tryParseJson(text: string): Json | undefined {
@@ -222,7 +223,7 @@ export function NumberInput({
         }}
       />
       <small id={`${id}-hint`} className={errorMessage ? "bad" : warning ? "wait" : ""}>
-        {errorMessage || warning || hint}
+        {errorMessage ? renderInlineCode(errorMessage) : warning || hint}
       </small>
     </>
   )

@@ -7,6 +7,7 @@ import { fileInfoOf, fileToValue } from "../../files"
 import { brief, bytes } from "../../format"
 import { isFile } from "../../json"
 import { fileDropHandlers } from "./fileDrop"
+import { renderInlineCode } from "../inlineCode"
 
 interface FileFieldProps {
   label: string
@@ -82,7 +83,7 @@ export function FileField({ label, value, onChange, hint, problem, required, isD
       >
         {busy ||
           refusal ||
-          problem ||
+          (problem && renderInlineCode(problem)) ||
           [hint, value === undefined && "or drop a file here"].filter(Boolean).join("; ")}
       </small>
     </div>

@@ -1,5 +1,7 @@
 /** Matches and ranks the entries of the command palette. */
 
+import { containsText, searchForm } from "../textSearch"
+
 const KINDS = ["page", "action", "workflow", "manual"] as const
 const MATCHES_MAX = { page: Infinity, action: Infinity, workflow: 12, manual: 5 }
 
@@ -20,7 +22,7 @@ export interface Searchable {
 
 /** Split text into lowercase words without a plural "s", so that "secret" and "secrets" are the same word. */
 const wordsOf = (text: string) =>
-  (text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? []).map((word) => word.replace(/(?<=...)s$/, ""))
+  (searchForm(text).match(/[\p{L}\p{N}]+/gu) ?? []).map((word) => word.replace(/(?<=...)s$/, ""))
 
 const [NONE, SUBSTRING, KEYWORD, NAME, EXACT] = [0, 1, 2, 3, 4]
 
@@ -35,7 +37,7 @@ function scoreOf({ kind, title, id = title, keywords = "" }: Searchable, query: 
     if (hasAll(`${title} ${id}`)) return NAME
     if (hasAll(`${title} ${keywords}`)) return KEYWORD
   }
-  return kind === "workflow" && `${title} ${id}`.toLowerCase().includes(query) ? SUBSTRING : NONE
+  return kind === "workflow" && containsText(`${title} ${id}`, query) ? SUBSTRING : NONE
 }
 
 /**
@@ -43,7 +45,7 @@ function scoreOf({ kind, title, id = title, keywords = "" }: Searchable, query: 
  * Manual pages are always last. Without text, the result is all pages and actions, and the first workflows.
  */
 export function search<T extends Searchable>(entries: T[], text: string): T[] {
-  const query = text.trim().toLowerCase()
+  const query = searchForm(text)
   const scored = entries
     .map((entry) => ({ entry, score: query ? scoreOf(entry, query) : Number(entry.kind !== "manual") }))
     .filter(({ score }) => score > NONE)

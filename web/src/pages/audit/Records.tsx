@@ -184,7 +184,11 @@ export const Outcome = ({ outcome = "done" }: { outcome?: string }) => (
 function TimeFilter({ name, label, value }: { name: string; label: string; value: string }) {
   const [typed, setTyped] = useState({ clock: "", value: "" })
   const take = (clock: string) => {
-    const next = clock < "1971" ? "" : (timestampsOf(clock, browserTimeZone())[0] ?? "") // ignore half-typed years such as 0002, 0020 and 0202
+    const isHalfTyped = clock < "1971" // The year passes through 0002, 0020 and 0202.
+    // A time that the clocks skip has no timestamp of its own. `Date` moves it forward by the length of the gap.
+    const next = isHalfTyped
+      ? ""
+      : (timestampsOf(clock, browserTimeZone())[0] ?? new Date(clock).toJSON() ?? "")
     setTyped({ clock, value: next })
     set(name, next)
   }

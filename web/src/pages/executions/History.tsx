@@ -7,6 +7,7 @@ import { Masked } from "../../masks/Masked"
 import { Table } from "../../components/Table"
 import { nameOf } from "../../session"
 import { keyOf } from "./replay"
+import { searchForm } from "../../components/textSearch"
 
 const seqOf = (event: HistoryEvent) => `${event.seq}`
 const clock = (time: string) => time.slice(11, 23)
@@ -36,6 +37,17 @@ function describeDetail({ type, detail }: HistoryEvent) {
   return `${DESCRIPTIONS[type](detail ?? {})}${by ? `, by ${nameOf(`${by}`)}` : ""}${reason ? `: ${reason}` : ""}`
 }
 
+/** Return the text of an event's row, followed by its values as the API has them. */
+const searchTextOf = (event: HistoryEvent) =>
+  searchForm(
+    [
+      words(event.type),
+      event.step && keyOf(event.step, event.path),
+      describeDetail(event),
+      JSON.stringify(Object.values(event)),
+    ].join(" "),
+  )
+
 interface HistoryProps {
   events: HistoryEvent[]
   isWhole: boolean
@@ -45,12 +57,12 @@ interface HistoryProps {
 
 export function History({ events, isWhole, current, onChoose }: HistoryProps) {
   const [text, setText] = useState("")
-  const rows = useMemo(() => {
-    const searchText = text.trim().toLowerCase()
-    return searchText
-      ? events.filter((event) => JSON.stringify(event).toLowerCase().includes(searchText))
-      : events
-  }, [events, text])
+  const search = searchForm(text)
+  const texts = useMemo(() => search && events.map(searchTextOf), [events, !search])
+  const rows = useMemo(
+    () => (texts ? events.filter((_, index) => texts[index].includes(search)) : events),
+    [events, texts, search],
+  )
   return (
     <div className="history">
       <input

@@ -1,7 +1,7 @@
 /** The list of executions, with filters and bulk actions. */
 
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
-import { useCallback, useMemo, useRef, useState } from "react"
+import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
 import type { Status, ExecutionSummary } from "../../api"
 import { ago, brief, count, duration, executionDuration, formatUtcTime, ms, pendingStart } from "../../format"
@@ -68,6 +68,11 @@ function ExecutionsPage() {
   const isFiltered = !!text || !!age_s
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set())
   const lastSelected = useRef<string>(undefined)
+  // Otherwise, rows that a filter hides would come back selected.
+  useEffect(() => {
+    setSelected(new Set())
+    lastSelected.current = undefined
+  }, [text, age_s])
   const now = useNow(1000)
   const canOperate = usePermission("executions:operate")
 

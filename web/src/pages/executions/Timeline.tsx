@@ -6,6 +6,7 @@ import { duration } from "../../format"
 import type { Handler } from "../../graph/handlers"
 import { isAtBreakpoint, keyOf, type Span, type StepStates } from "./replay"
 import { type LoopBodies, placeName } from "./time-travel/navigation"
+import { LongName } from "../../components/LongName"
 
 const ROW_HEIGHT = 24
 const TICKS = 5
@@ -99,6 +100,7 @@ export function Timeline({
               critical.has(state.id) && "critical",
               isNewPhase && "new-phase",
             ]
+            const name = placeName(bodies, handler, state.id, state.path)
             return (
               <div
                 key={key}
@@ -106,8 +108,13 @@ export function Timeline({
                 className={classes.filter(Boolean).join(" ")}
                 style={{ transform: `translateY(${start}px)` }}
               >
-                <button className="link" onClick={() => onChoose(state.id, state.path)} title={key}>
-                  {placeName(bodies, handler, state.id, state.path)}
+                <button
+                  className="link"
+                  onClick={() => onChoose(state.id, state.path)}
+                  title={key}
+                  aria-label={handler ? `${name} ${handler.phase}` : name}
+                >
+                  <LongName name={name} />
                   {handler && <small> {handler.phase}</small>}
                 </button>
                 <span className="track">

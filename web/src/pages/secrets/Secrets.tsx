@@ -8,7 +8,8 @@ import { ago, formatTime } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { updateQueryParams, useRoute } from "../../route"
 import { usePermission } from "../../session"
-import { DeleteDialog, MasterKeyNote, referenceTo, type Secret, SecretDialog } from "./dialogs"
+import { DeleteSecretDialog, MasterKeyNote, referenceTo, type Secret, SecretDialog } from "./dialogs"
+import { containsText } from "../../components/textSearch"
 import "./page.css"
 
 const idOf = ({ name }: Secret) => name
@@ -26,10 +27,7 @@ export default function Secrets() {
   const [replacing, setReplacing] = useState<Secret>()
   const [deleting, setDeleting] = useState<Secret>()
   const now = useNow(5000)
-  const rows = useMemo(
-    () => data?.secrets.filter(({ name }) => name.toLowerCase().includes(text.trim().toLowerCase())) ?? [],
-    [data, text],
-  )
+  const rows = useMemo(() => data?.secrets.filter(({ name }) => containsText(name, text)) ?? [], [data, text])
   const close = () => {
     setReplacing(undefined)
     setDeleting(undefined)
@@ -125,7 +123,7 @@ export default function Secrets() {
           onClose={close}
         />
       )}
-      {deleting && <DeleteDialog secret={deleting} onClose={close} />}
+      {deleting && <DeleteSecretDialog secret={deleting} onClose={close} />}
     </div>
   )
 }

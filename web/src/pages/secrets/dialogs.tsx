@@ -4,7 +4,7 @@ import { useState } from "react"
 import { apiPath, type Problem, send } from "../../api"
 import { CommandLine, Dialog } from "../../components/basics"
 import { TextField } from "../../components/fields/SimpleFields"
-import { DeleteForm } from "../../components/DeleteForm"
+import { DeleteDialog } from "../../components/DeleteDialog"
 import { Form } from "../../components/Form"
 import { SecretField } from "../../packages/SecretField"
 
@@ -109,18 +109,22 @@ export function SecretDialog({ replacing, suggestedName, existing, onClose }: Se
   )
 }
 
-export function DeleteDialog({ secret: { name, place }, onClose }: { secret: Secret; onClose: () => void }) {
+export function DeleteSecretDialog({
+  secret: { name, place },
+  onClose,
+}: {
+  secret: Secret
+  onClose: () => void
+}) {
   return (
-    <Dialog title={`Delete ${name}?`} onClose={onClose}>
-      <DeleteForm
-        path={apiPath("secrets", name)}
-        done={`Secret ${name} deleted`}
-        forceLabel="Revoke it now, even though it is in use"
-        onDone={onClose}
-        onCancel={onClose}
-      >
-        <p>{place ? `The value at ${place} is not deleted.` : "This cannot be undone."}</p>
-      </DeleteForm>
-    </Dialog>
+    <DeleteDialog
+      title={`Delete ${name}?`}
+      path={apiPath("secrets", name)}
+      done={`Secret ${name} deleted`}
+      forceLabel="Revoke it now, even though it is in use"
+      onClose={onClose}
+    >
+      <p>{place ? `The value at ${place} is not deleted.` : "This cannot be undone."}</p>
+    </DeleteDialog>
   )
 }

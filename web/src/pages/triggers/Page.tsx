@@ -16,6 +16,7 @@ import { formatTimeUntil } from "./schedules/dates"
 import { OutcomeBadge } from "./schedules/outcomes"
 import { type Outcome, OUTCOME_LABELS, outcomeOf, type Schedule, targetWorkflow } from "./schedules/types"
 import { TRIGGER_STATUS_CLASSES, TRIGGER_STATUS_LABELS, formatRate } from "./message-triggers/types"
+import { containsText } from "../../components/textSearch"
 import "./page.css"
 
 export const page: Page = {
@@ -118,10 +119,9 @@ function Triggers() {
   const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/schedules", TRIGGERS)
   const now = useNow(5000)
   const rows = useMemo(() => {
-    const searchText = text.trim().toLowerCase()
     return known.filter(
       (row) =>
-        `${row.name} ${targetWorkflow(row.definition)}`.toLowerCase().includes(searchText) &&
+        containsText(`${row.name} ${targetWorkflow(row.definition)}`, text) &&
         (!kind || row.kind === kind) &&
         (STATE_FILTERS.find(([look]) => look === state)?.[2](row) ?? true),
     )

@@ -3,9 +3,8 @@
 import { Pause, Pencil, Trash2 } from "lucide-react"
 import { type ReactNode, useState } from "react"
 import { apiPath, post } from "../../api"
-import { Dialog } from "../../components/basics"
 import { ActionButton, ConfirmDialog } from "../../components/Confirmation"
-import { DeleteForm } from "../../components/DeleteForm"
+import { DeleteDialog } from "../../components/DeleteDialog"
 import { TextArea } from "../../components/fields/TextArea"
 import { go, href } from "../../route"
 import { IfPermitted } from "../../session"
@@ -68,20 +67,20 @@ export function TriggerHeader({ schedule, before, children }: TriggerHeaderProps
       </header>
       {dialog === "pause" && <PauseDialog schedule={schedule} onClose={close} />}
       {dialog === "delete" && (
-        <Dialog title={`Delete ${name}`} onClose={close}>
-          <DeleteForm
-            path={apiPath("schedules", name)}
-            done={`${label} deleted`}
-            forceLabel="Delete even though deliveries are queued"
-            onDone={() => go(["triggers"])}
-          >
-            <p>
-              {"hook" in definition.when && "Its URL stops working. "}Running executions continue, and queued
-              runs are cancelled.
-              {trigger?.has_positions && " Its read positions are discarded."}
-            </p>
-          </DeleteForm>
-        </Dialog>
+        <DeleteDialog
+          title={`Delete ${name}`}
+          path={apiPath("schedules", name)}
+          done={`${label} deleted`}
+          forceLabel="Delete even though deliveries are queued"
+          onDone={() => go(["triggers"])}
+          onClose={close}
+        >
+          <p>
+            {"hook" in definition.when && "Its URL stops working. "}Running executions continue, and queued
+            runs are cancelled.
+            {trigger?.has_positions && " Its read positions are discarded."}
+          </p>
+        </DeleteDialog>
       )}
     </>
   )

@@ -19,6 +19,7 @@ import type { TemplateOrigin } from "../../templates/types"
 import { ExampleList } from "../editor/steps/ExampleList"
 import { StartLiveDialog } from "../../components/StartDialog"
 import { WorkflowPage } from "./Workflow"
+import { containsText } from "../../components/textSearch"
 import "./page.css"
 
 export const page: Page = {
@@ -52,7 +53,7 @@ function WorkflowsPage() {
     [recentStatistics],
   )
   const rows = useMemo(
-    () => known.filter(({ id, name }) => `${id} ${name}`.toLowerCase().includes(text.trim().toLowerCase())),
+    () => known.filter(({ id, name }) => containsText(`${id} ${name}`, text)),
     [known, text],
   )
   const viewAll = useCallback(() => onView(0, Infinity), [onView]) // A search must load every page.

@@ -13,8 +13,8 @@ import { Canvas } from "../../graph/Canvas"
 import { useTriggerBoxes } from "../../graph/useTriggerBoxes"
 import { usePolling, useNow, useQuery } from "../../live"
 import { ExecutionBarChart, type Statistics, sum } from "../../components/ExecutionBarChart"
-import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
-import { DeleteForm } from "../../components/DeleteForm"
+import { Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../components/basics"
+import { DeleteDialog } from "../../components/DeleteDialog"
 import { JsonView } from "../../components/JsonView"
 import { go, href, updateQueryParams, useRoute } from "../../route"
 import { IfPermitted, usePermission } from "../../session"
@@ -308,16 +308,16 @@ export function WorkflowPage({ id }: { id: string }) {
       {triggers.dialog}
       {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
-        <Dialog title={`Delete ${id}?`} onClose={() => setDialog(undefined)}>
-          <DeleteForm
-            path={path}
-            done="Workflow deleted"
-            button="Delete workflow"
-            onDone={() => go(["workflows"])}
-          >
-            <p>This deletes all versions and labels of the workflow.</p>
-          </DeleteForm>
-        </Dialog>
+        <DeleteDialog
+          title={`Delete ${id}?`}
+          path={path}
+          done="Workflow deleted"
+          button="Delete workflow"
+          onDone={() => go(["workflows"])}
+          onClose={() => setDialog(undefined)}
+        >
+          <p>This deletes all versions and labels of the workflow.</p>
+        </DeleteDialog>
       )}
     </div>
   )

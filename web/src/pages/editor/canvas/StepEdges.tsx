@@ -27,6 +27,7 @@ import { invalidTargets, withEdge, outgoingEdges, type Port } from "./graphEdits
 import { focusCanvas } from "./focus"
 import { pointBelow, Popover } from "./Popover"
 import type { CanvasActions } from "./useCanvasActions"
+import { containsText } from "../../../components/textSearch"
 
 const LISTED_MAX = 30
 
@@ -157,7 +158,7 @@ function TargetPicker({ from, onDone }: { from: Port; onDone: () => void }) {
   const [invalid, query] = [invalidTargets(graph, from), text.trim().toLowerCase()]
   const candidates = graph.steps.map(({ data }) => data.node).filter(({ id }) => !invalid.has(id))
   const found = candidates
-    .filter((node) => `${node.id} ${labelOf(node)}`.toLowerCase().includes(query))
+    .filter((node) => containsText(`${node.id} ${labelOf(node)}`, text))
     .sort((a, b) => Number(b.id.toLowerCase() === query) - Number(a.id.toLowerCase() === query))
   const connect = (target: string) => {
     change("", (before) => withEdge(before, from, target))

@@ -6,6 +6,7 @@ import { textOf } from "../../../json"
 import { pathText } from "./paths"
 import { isTemplate } from "./fieldValues"
 import { type CommonFieldProps, onPathDropped, ExpressionField } from "./ExpressionField"
+import { renderInlineCode } from "../../../components/inlineCode"
 
 interface ChoiceFieldProps extends CommonFieldProps {
   choices: Json[]
@@ -102,7 +103,7 @@ export function ChoiceField({
         ))}
       </select>
       <small id={`${id}-hint`} className={common.problem ? "bad" : ""}>
-        {common.problem ?? common.hint}
+        {common.problem ? renderInlineCode(common.problem) : common.hint}
       </small>
     </div>
   )

@@ -17,6 +17,7 @@ import {
   takesChoices,
   titleLengthError,
 } from "./declarations"
+import { renderInlineCode } from "../../../components/inlineCode"
 
 interface DeclarationDetailsProps {
   name: string
@@ -46,7 +47,7 @@ export function DeclarationDetails(props: DeclarationDetailsProps) {
         .filter(({ key }) => !shown.includes(headOf(key)))
         .map(({ key, message }) => (
           <p key={key + message} className="note bad">
-            {key} {message}
+            {key} {renderInlineCode(message)}
           </p>
         ))}
       <TextField

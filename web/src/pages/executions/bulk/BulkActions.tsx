@@ -13,11 +13,13 @@ interface DeadLetterPage {
   cursor: string | null
 }
 
+type Verb = RecoveryVerb | "Cancel" | "Redrive dead letters"
+
 const RECOVERY_VERBS: RecoveryVerb[] = ["Retry", "Resolve", "Fork"]
 
 export function BulkActions({ rows, onClear }: { rows: ExecutionSummary[]; onClear: () => void }) {
   // A dialog acts on the rows that it was opened for, although the list changes meanwhile.
-  const [dialog, setDialog] = useState<{ verb: RecoveryVerb | "Cancel"; rows: ExecutionSummary[] }>()
+  const [dialog, setDialog] = useState<{ verb: Verb; rows: ExecutionSummary[] }>()
   const having = (...statuses: string[]) => rows.filter(({ status }) => statuses.includes(status))
   const live = rows.filter(({ status }) => !ENDED.has(status))
   const { data: letters } = useQuery<DeadLetterPage>(live.length ? "/v1/dead-letters?limit=500" : null)
@@ -28,8 +30,8 @@ export function BulkActions({ rows, onClear }: { rows: ExecutionSummary[]; onCle
     changeEach(idsOf(chosen), done, (id, consent) =>
       post(apiPath("executions", id, verb), { ...REASON, ...consent }),
     )
-  const redrive = () =>
-    changeEach(idsOf(withLetters), "redriven", async (execution, consent) => {
+  const redrive = (chosen: ExecutionSummary[]) =>
+    changeEach(idsOf(chosen), "redriven", async (execution, consent) => {
       const { done } = await post<{ done: number }>("/v1/dead-letters:redrive", { execution, ...consent })
       if (!done) throw new Error("it has no dead letters")
     })
@@ -43,10 +45,10 @@ export function BulkActions({ rows, onClear }: { rows: ExecutionSummary[]; onCle
       {title} {chosen.length || ""}
     </ActionButton>
   )
-  const opener = (verb: RecoveryVerb | "Cancel", chosen: ExecutionSummary[]) => (
+  const opener = (verb: Verb, chosen: ExecutionSummary[]) => (
     <button key={verb} disabled={!chosen.length} onClick={() => setDialog({ verb, rows: chosen })}>
       {verb}
-      {chosen.length ? ` ${chosen.length}` : ""}…
+      {chosen.length && verb !== "Redrive dead letters" ? ` ${chosen.length}` : ""}…
     </button>
   )
   const close = () => setDialog(undefined)
@@ -63,9 +65,7 @@ export function BulkActions({ rows, onClear }: { rows: ExecutionSummary[]; onCle
           {immediate("Pause", having("queued", "running", "waiting"), "paused")}
           {immediate("Resume", having("paused"), "resumed")}
           {opener("Cancel", having("queued", "running", "waiting", "paused"))}
-          <ActionButton disabled={!withLetters.length} done="" work={redrive} onDone={onClear}>
-            Redrive dead letters
-          </ActionButton>
+          {opener("Redrive dead letters", withLetters)}
           <button className="quiet" onClick={onClear}>
             Clear selection
           </button>
@@ -82,6 +82,19 @@ export function BulkActions({ rows, onClear }: { rows: ExecutionSummary[]; onCle
           <p>
             No new steps start. Running writes finish, and any compensations run. A cancelled execution cannot
             be resumed or retried.
+          </p>
+        </ConfirmDialog>
+      ) : dialog?.verb === "Redrive dead letters" ? (
+        <ConfirmDialog
+          title={`Redrive the dead letters of ${pluralize(dialog.rows.length, "execution")}?`}
+          button="Redrive"
+          isSafe
+          work={() => redrive(dialog.rows).then(() => (finish(), ""))}
+          onClose={close}
+        >
+          <p>
+            Each step runs again, with a new set of attempts. You are asked before an in-doubt write is sent
+            again.
           </p>
         </ConfirmDialog>
       ) : (

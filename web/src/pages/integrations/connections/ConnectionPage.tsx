@@ -10,7 +10,7 @@ import { ago, brief, formatTime } from "../../../format"
 import { useNow, useQuery } from "../../../live"
 import { renderInlineCode, Dialog, Empty, Fact, More, ProblemNote } from "../../../components/basics"
 import { ActionButton } from "../../../components/Confirmation"
-import { DeleteForm } from "../../../components/DeleteForm"
+import { DeleteDialog } from "../../../components/DeleteDialog"
 import { Form } from "../../../components/Form"
 import { TextField } from "../../../components/fields/SimpleFields"
 import { go, href } from "../../../route"
@@ -193,19 +193,19 @@ function Allowlist({ connection: { name, allowed } }: { connection: Connection }
 
 function RemoveDialog({ connection, onClose }: { connection: Connection; onClose: () => void }) {
   return (
-    <Dialog title={`Delete connection ${connection.name}`} onClose={onClose}>
-      <DeleteForm
-        path={apiPath("connections", connection.name)}
-        done="Connection deleted"
-        isUsed={isUsed(connection)}
-        onDone={() => go(["connections"])}
-      >
-        <p>
-          The connection and its stored credentials will be deleted.
-          {isUsed(connection) && " These workflows and triggers will fail without it:"}
-        </p>
-        {isUsed(connection) && <UsedBy connection={connection} />}
-      </DeleteForm>
-    </Dialog>
+    <DeleteDialog
+      title={`Delete connection ${connection.name}`}
+      path={apiPath("connections", connection.name)}
+      done="Connection deleted"
+      isUsed={isUsed(connection)}
+      onDone={() => go(["connections"])}
+      onClose={onClose}
+    >
+      <p>
+        The connection and its stored credentials will be deleted.
+        {isUsed(connection) && " These workflows and triggers will fail without it:"}
+      </p>
+      {isUsed(connection) && <UsedBy connection={connection} />}
+    </DeleteDialog>
   )
 }

@@ -12,6 +12,7 @@ import { Count, Table } from "../../../components/Table"
 import { go, href, updateQueryParams, useRoute } from "../../../route"
 import { IfPermitted } from "../../../session"
 import { ConnectionPage } from "./ConnectionPage"
+import { containsText } from "../../../components/textSearch"
 import "./page.css"
 
 export default ({ id }: { id?: string }) => (id ? <ConnectionPage key={id} name={id} /> : <Connections />)
@@ -36,12 +37,10 @@ function Connections() {
     updateQueryParams({ new: undefined, name: undefined, type: undefined })
   }
   const now = useNow(5000)
-  const rows = useMemo(() => {
-    const searchText = text.trim().toLowerCase()
-    return known.filter((row) =>
-      `${row.name} ${row.type} ${addressOf(row)}`.toLowerCase().includes(searchText),
-    )
-  }, [known, text])
+  const rows = useMemo(
+    () => known.filter((row) => containsText(`${row.name} ${row.type} ${addressOf(row)}`, text)),
+    [known, text],
+  )
   const viewAll = useCallback(() => onView(0, Infinity), [onView]) // a match can be on any page
   useEffect(() => {
     if (text) viewAll()

@@ -398,7 +398,9 @@ function AfterField({ name, chosen, onChange, problem }: AfterFieldProps) {
         ))}
       </select>
       <small id={`${id}-hint`} className={problem ? "bad" : ""}>
-        {problem || "Each run waits until these schedules have completed their runs for the same period."}
+        {problem
+          ? renderInlineCode(problem)
+          : "Each run waits until these schedules have completed their runs for the same period."}
       </small>
     </div>
   )

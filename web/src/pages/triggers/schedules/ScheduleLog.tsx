@@ -49,7 +49,7 @@ interface ItemProps {
 }
 
 function FailureMessage({ id }: { id: string }) {
-  const { data } = useQuery<Execution>(apiPath("executions", id), { live: false })
+  const { data } = useQuery<Execution>(apiPath("executions", id))
   return (
     data?.error && (
       <p className="bad">

@@ -4,7 +4,7 @@ import { RefreshCw } from "lucide-react"
 import { useEffect, useRef, useState } from "react"
 import { apiPath, post, type Problem } from "../../../api"
 import { ago, formatTime, sentence, pluralize } from "../../../format"
-import { type Query, usePolling, useNow } from "../../../live"
+import { type Query, usePolling, refetchAfterAction, useNow } from "../../../live"
 import { renderInlineCode, Empty, ProblemNote } from "../../../components/basics"
 import { type Labels, percent, runningRelease } from "../../../releases/labels"
 import { href, updateQueryParams, useRoute } from "../../../route"
@@ -32,7 +32,7 @@ export default function Suggestions({ id, stateQuery: { data, error, reload }, k
       {data?.missing ? (
         <Empty title="Suggestions are unavailable">{renderInlineCode(sentence(data.missing))}</Empty>
       ) : (
-        data && <SuggestionsContent key={id} of={data} known={known} reload={reload} />
+        data && <SuggestionsContent key={id} of={data} known={known} />
       )}
     </div>
   )
@@ -42,7 +42,7 @@ export default function Suggestions({ id, stateQuery: { data, error, reload }, k
  * Run the optimizer's analysis. As in the CLI, it runs automatically once per version if the stored results are
  * stale or empty.
  */
-function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState, reload: () => void) {
+function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState) {
   const [isLooking, setLooking] = useState(false)
   const [problem, setProblem] = useState<Problem>()
   const look = () => {
@@ -50,7 +50,7 @@ function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState, rel
     setLooking(true)
     setProblem(undefined)
     post(apiPath("workflows", id, "suggestions", "look"))
-      .then(reload, setProblem)
+      .then(refetchAfterAction, setProblem)
       .finally(() => setLooking(false))
   }
   useEffect(() => {
@@ -59,19 +59,11 @@ function useAnalysis({ id, version, is_stale, suggestions }: OptimizerState, rel
   return { look, isLooking, problem }
 }
 
-function SuggestionsContent({
-  of,
-  known,
-  reload,
-}: {
-  of: OptimizerState
-  known: Labels | undefined
-  reload: () => void
-}) {
+function SuggestionsContent({ of, known }: { of: OptimizerState; known: Labels | undefined }) {
   const { id, version, suggestions, trying } = of
   const selectedNumber = Number(useRoute().query.get("suggestion"))
   const chosen = selectedNumber ? suggestions.find(({ number }) => number === selectedNumber) : suggestions[0]
-  const { look, isLooking, problem } = useAnalysis(of, reload)
+  const { look, isLooking, problem } = useAnalysis(of)
   // A dialog uses a snapshot, so a new analysis or another user's action does not change it.
   const [dialog, setDialog] = useState<{ verb: "try" | "decline"; one: Suggestion; of: OptimizerState }>()
   const now = useNow(10_000)

@@ -1,16 +1,16 @@
-/** The form of a delete dialog. If the resource is in use, it shows the dependents and offers to delete it anyway. */
+/** Confirms a deletion. If the resource is in use, it shows the dependents and offers to delete it anyway. */
 
 import { type ReactNode, useState } from "react"
 import { type Problem, send } from "../api"
 import { sentence } from "../format"
-import { DecisionButton } from "./Confirmation"
+import { ConfirmDialog } from "./Confirmation"
 import { CheckField } from "./fields/SimpleFields"
-import { Form } from "./Form"
 
-/** The node's last sentence if `force` would delete the resource. The form shows a checkbox instead. */
+/** The node's last sentence if `force` would delete the resource. The dialog shows a checkbox instead. */
 const FORCE_ADVICE = /\. [^.]*`force=true`.*$/
 
-interface DeleteFormProps {
+interface DeleteDialogProps {
+  title: string
   path: string
   /** The text of the toast. */
   done: string
@@ -18,21 +18,23 @@ interface DeleteFormProps {
   forceLabel?: string
   /** Whether the resource is already known to be in use. */
   isUsed?: boolean
-  onDone: () => void
-  onCancel?: () => void
+  onClose: () => void
+  /** Called after the deletion, instead of `onClose`. */
+  onDone?: () => void
   children: ReactNode
 }
 
-export function DeleteForm({
+export function DeleteDialog({
+  title,
   path,
   done,
   button = "Delete",
   forceLabel = "Delete even though it is in use",
   isUsed = false,
   onDone,
-  onCancel,
+  onClose,
   children,
-}: DeleteFormProps) {
+}: DeleteDialogProps) {
   const [isForced, setForced] = useState(false)
   const [canForce, setCanForce] = useState(false)
   const remove = async () => {
@@ -46,19 +48,11 @@ export function DeleteForm({
     return done
   }
   return (
-    <Form work={remove} onDone={onDone}>
+    <ConfirmDialog title={title} button={button} work={remove} onClose={onClose} onDone={onDone}>
       {children}
       {(isUsed || canForce) && (
         <CheckField label={forceLabel} value={isForced} onChange={setForced} required={isUsed} />
       )}
-      <footer>
-        {onCancel && (
-          <button type="button" onClick={onCancel}>
-            Cancel
-          </button>
-        )}
-        <DecisionButton className="danger">{button}</DecisionButton>
-      </footer>
-    </Form>
+    </ConfirmDialog>
   )
 }
