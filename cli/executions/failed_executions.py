@@ -32,8 +32,11 @@ class FailedExecution:
 
 async def find_failed(
     client: Client, workflow: str, step: str, ids: Sequence[str], *, since: float | None, limit: int
-) -> list[FailedExecution]:
-    """Return the newest executions that have failed at `step`. Raises `Stop` if one of `ids` has not."""
+) -> tuple[list[FailedExecution], bool]:
+    """Return the newest executions that have failed at `step`, and whether there are more than `limit`.
+
+    Raises `Stop` if one of `ids` has not failed there.
+    """
     found: dict[str, FailedExecution] = {}
     others = Counter[str]()
     async for id, business_key in _candidates(client, workflow, ids, since):
@@ -45,8 +48,7 @@ async def find_failed(
                 )
             others[why["failed_step"] or "no step"] += 1
         elif len(found) == limit:
-            note(f"more than {limit} executions match; run the command again, or raise --limit")
-            break
+            return list(found.values()), True
         else:
             writes = [
                 each
@@ -54,13 +56,15 @@ async def find_failed(
                 if each.resolve and each.in_doubt and (each.step == step or each.execution_id != id)
             ]
             found[id] = FailedExecution(id, business_key, step, tuple(why["failed_path"]), writes)
+    if not found and not others:
+        await client.get_workflow(workflow)  # A misspelled name is an error.
     if not found:
         elsewhere = abbreviate_list(f"{name} ({count})" for name, count in others.most_common())
         note(
             f"no execution of {workflow} has failed at step {step}"
             + f"; others failed at {elsewhere}" * bool(others)
         )
-    return list(found.values())
+    return list(found.values()), False
 
 
 async def _candidates(
@@ -88,11 +92,12 @@ async def _candidates(
 def print_failed(found: Sequence[FailedExecution]) -> None:
     """Print a row for each in-doubt write, and for each execution that has none."""
     print_table(
-        ("ID", "BUSINESS KEY", "FAILED AT", "IDEMPOTENCY KEY IN DOUBT"),
+        ("ID", "BUSINESS KEY", "STEP", "IN DOUBT WITH IDEMPOTENCY KEY"),
         [
-            (each.id, each.business_key, step_iteration_name(each.step, each.path), key or "")
+            (each.id, each.business_key, step_iteration_name(step, path), key or "")
             for each in found
-            for key in [write.key for write in each.in_doubt] or [""]
+            for step, path, key in [(write.step, write.path, write.key) for write in each.in_doubt]
+            or [(each.step, each.path, "")]
         ],
     )
 

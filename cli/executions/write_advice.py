@@ -36,6 +36,10 @@ def write_lines(
         if write.resolve:
             then = "" if write.execution_id == execution_id else f" (before you {verb} the parent)"
             lines.append(f"  if it did, resolve it{then}: {with_node(write.resolve)}")
+            if "--took-effect" in write.resolve:
+                lines.append(
+                    f"  if it did not: {with_node(write.resolve.partition('--took-effect')[0])}--no-effect"
+                )
     if to_send:
         lines.append(f"a {verb} would send:")
     for write in to_send[:_WRITES_MAX]:

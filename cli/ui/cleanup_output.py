@@ -62,6 +62,10 @@ def cleanup_event_text(event: Event) -> str:
         case "write_resolved":
             reason = f": {detail['reason']}" if "reason" in detail else ""
             return ("took effect" if detail["took_effect"] else "no effect") + reason
+        case "write_in_doubt":
+            return f"it was sent, and may have taken effect ({detail['code']})"
+        case "step_skipped" if detail.get("resolved"):
+            return "it took the resolved result"
         case "late_result":
             return f"failed with {detail['code']}" if "code" in detail else "succeeded"
         case "task_cut_off":

@@ -709,6 +709,7 @@ _STATE_AFTER = {
     "step_started": "running",
     "step_completed": "completed",
     "step_failed": "failed",
+    "write_in_doubt": "outcome_unknown",
     "step_skipped": "skipped",
     "step_waiting": "waiting",
     "step_continued": "queued",

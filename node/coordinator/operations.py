@@ -89,6 +89,7 @@ class ResolveOperation(Struct, frozen=True, array_like=True, tag=7):
     value: BigValue | None = None
     by: str = ""
     reason: str = ""
+    is_result_omitted: bool = False  # `value` is null only because the request had none
 
 
 class ForkOperation(Struct, frozen=True, array_like=True, tag=6):

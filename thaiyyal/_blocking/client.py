@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Never, Unpack, cast, overload
 
 from thaiyyal._aliases import with_old_names
-from thaiyyal._client.async_client import Client
+from thaiyyal._client.async_client import _UNSET, Client
 from thaiyyal._client.blocking import BlockingClient
 from thaiyyal._client.sub_apis import sync_sub_api
 from thaiyyal._transport.connection import DEFAULT_ADDRESS, RetrySettings
@@ -473,14 +473,15 @@ class SyncClient(BlockingClient):
         step: str,
         *,
         took_effect: bool,
-        result: Any = None,
+        result: Any = _UNSET,
         path: Sequence[int] = (),
         reason: str = "",
         by: str = "",
     ) -> Execution:
-        """State whether an in-doubt write in `cleanup.in_doubt` took effect, so that the cleanup can continue.
+        """State whether an in-doubt write took effect. `path` is its loop iteration, or the number of its call.
 
-        If it did, its compensation runs and receives `result`.
+        If it did, `result` becomes its result, and a failed execution continues unless another write is in doubt.
+        `result` is required, and may be None, if later steps can read it.
         """
         return self._wait(
             self._calls.resolve(

@@ -103,6 +103,8 @@ _wait_slice_s: Final = 30.0
 # `execution_failed` is not final, because a retry adds more events. The node reports whether the stream has ended.
 _FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
 
+_UNSET: Final = object()
+
 
 @with_old_names("Client")
 class Client:
@@ -555,7 +557,7 @@ class Client:
         step: str,
         *,
         took_effect: bool,
-        result: Any = None,
+        result: Any = _UNSET,
         path: Sequence[int] = (),
         reason: str = "",
         by: str = "",
@@ -563,13 +565,14 @@ class Client:
         """State whether an in-doubt write took effect. `path` is its loop iteration, or the number of its call.
 
         If it did, `result` becomes its result, and a failed execution continues unless another write is in doubt.
+        `result` is required, and may be None, if later steps can read it.
         """
         what = f"steps/{_quote_segment(step)}/resolve"
-        result = await Receivers(self._connection).result(execution_id, result)
-        result = await upload_if_large(self._connection, result)
-        return await self._control_execution(
-            execution_id, what, took_effect=took_effect, result=result, path=list(path), reason=reason, by=by
-        )
+        fields: dict[str, Any] = {"took_effect": took_effect, "path": list(path), "reason": reason, "by": by}
+        if result is not _UNSET:
+            result = await Receivers(self._connection).result(execution_id, result)
+            fields["result"] = await upload_if_large(self._connection, result)
+        return await self._control_execution(execution_id, what, **fields)
 
     @overload
     async def fork(

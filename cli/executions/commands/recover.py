@@ -7,7 +7,7 @@ confirm. Name IDs to act on only some of them. Without an action, it only prints
 Examples:
   thaiyyal-node executions recover order charge
   thaiyyal-node executions recover order charge --retry --since 2h
-  thaiyyal-node executions recover order charge ID1 ID2 --took-effect --value '{"paid": true}'
+  thaiyyal-node executions recover order charge ID --took-effect --value null
   thaiyyal-node executions recover order charge --fork --version 4
 """
 
@@ -26,6 +26,7 @@ from cli.common.time_options import since_option
 from cli.executions.batch_changes import by_option, change_each, reason_option, show_changed
 from cli.executions.failed_executions import FailedExecution, find_failed, print_failed, resolve_writes
 from cli.ui.output import note, print_json
+from cli.ui.paging import note_limit_reached
 from thaiyyal.client import Client, Execution
 
 PARENT = "executions"
@@ -82,14 +83,15 @@ def command(
     actions = retry + took_effect + no_effect + fork
     if actions > 1:
         raise click.UsageError("give only one of --retry, --took-effect, --no-effect and --fork")
-    if value is not None and not took_effect:
-        raise click.UsageError("--value requires --took-effect")
+    if (value is not None) != took_effect:
+        raise click.UsageError("give --took-effect and --value together; the value may be null")
     if version is not None and not fork:
         raise click.UsageError("--version requires --fork")
     result = None if value is None else json_value(value, "--value")
-    found = call_node(
+    found, has_more = call_node(
         addresses, lambda client: find_failed(client, workflow, step, execution_ids, since=since, limit=limit)
     )
+    note_limit_reached(has_more)
     if took_effect or no_effect:
         if without := sum(not each.in_doubt for each in found):
             note(f"left out, because no write is in doubt: {without}")

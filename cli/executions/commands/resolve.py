@@ -56,11 +56,11 @@ def command(
         raise click.UsageError("give either --took-effect or --no-effect")
     if no_effect and value is not None:
         raise click.UsageError("a write that took no effect has no result; remove --value")
-    result = None if value is None else json_value(value, "--value")
+    result = {} if value is None else {"result": json_value(value, "--value")}
     execution = call_node(
         addresses,
         lambda client: client.resolve(
-            execution_id, step, took_effect=took_effect, result=result, path=path or (), reason=reason, by=by
+            execution_id, step, took_effect=took_effect, path=path or (), reason=reason, by=by, **result
         ),
     )
     show_changed([(execution.id, execution)], as_json=as_json)

@@ -104,6 +104,8 @@ def test_a_failed_loop_shows_what_ran_and_its_item_is_resolved(shop):
     assert f"executions resolve {id} pay --path 1 --took-effect" in shop.cli("why", id, status=None).stdout
     with pytest.raises(ApiError, match="these writes are: `pay --path 1`"):
         shop.client.resolve(id, "pay", took_effect=True)
+    refused = shop.cli("executions", "resolve", id, "pay", "--path", "1", "--took-effect", status=4)
+    assert "send it as `result` (--value)" in refused.stderr
     shop.cli("executions", "resolve", id, "pay", "--path", "1", "--took-effect", "--value", json.dumps(PAID))
     assert completed(shop, id)[1] == 99
     assert sent(shop, "item") == [1, 3, 504]
@@ -160,9 +162,15 @@ def test_parallel_writes_are_resolved_one_by_one_and_only_the_one_without_effect
     large = PAID | {"document": "x" * 600_000}  # It is stored as a payload.
     assert shop.client.resolve(id, "pay", took_effect=True, result=large, path=[0]).status == "failed"
     assert shop.client.resolve(id, "pay", took_effect=False, path=[2]).status == "failed"
+    assert [each["text"] for each in shop.client.why(id)["reasons"]] == [
+        "the write pay[0] is resolved: it took effect, and is not sent again",
+        "the write pay[2] is resolved: it had no effect",
+    ]
+    ends = [each.path for each in shop.client.history(id) if each.type in ("step_failed", "write_in_doubt")]
+    assert sorted(ends) == [(), (0,), (1,), (2,)]
     assert [each["path"] for each in shop.client.why(id)["writes"] if each["in_doubt"]] == [[1]]
     assert [statuses(shop, id)["pay", item] for item in (0, 2)] == ["completed", "failed"]
-    with pytest.raises(ApiError, match=r"pay\[0\] is not in doubt"):
+    with pytest.raises(ApiError, match=r"pay\[0\] is already resolved: it took effect"):
         shop.client.resolve(id, "pay", took_effect=False, path=[0])
     shop.client.resolve(id, "pay", took_effect=True, result=PAID, path=[1], reason="seen in the bank")
     assert completed(shop, id)[:2] == [99, 99]
@@ -242,6 +250,15 @@ def test_a_dead_letter_is_resolved_by_its_step(shop, took_effect):
         shop.client.dead_letters.redrive(letter.id)
     assert (completed(shop, letter.execution_id)["receipt"] == 99) == took_effect
     assert (len(sent(shop, name)), shop.sink.effects(name)) == (2 - took_effect, {504: 1})
+
+
+def test_a_wrong_finding_is_corrected(shop):
+    id = shop.failed(loop(shop, "corrected", [1, 504]))
+    shop.client.resolve(id, "pay", took_effect=False, path=[1])
+    shop.client.skip(id, "pay", {"receipt": 7}, path=[1])
+    assert completed(shop, id)[1] == 7
+    fork = shop.client.fork(id, "receipt", path=[1], results={"pay[1]": PAID})
+    assert (shop.client.wait(fork.id).final_output[1], sent(shop, "corrected")) == (99, [1, 504])
 
 
 def test_a_redrive_takes_effect_once_in_a_service_that_honours_keys(shop):

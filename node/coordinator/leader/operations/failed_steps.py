@@ -6,15 +6,17 @@ from node.coordinator.leader.reads.views import nobody_runs, step_views
 from node.coordinator.operations import ResolveOperation
 from node.coordinator.run.calls.rewind import failed_calls, reopened_by_retry
 from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.commands.resolutions import in_doubt_key
 from node.coordinator.run.interventions.operation_rules import cannot_supply_result
 from node.coordinator.run.retries.legacy_retries import derive_retained_keys, derive_retry_state
 from node.coordinator.run.retries.unfinished_steps import runs_again
 from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
+from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import decided_status, is_compensated
 from node.coordinator.state.state import State
-from node.errors import Conflict
+from node.errors import Conflict, Problem, RequestInvalid
 from node.feature_levels import LEVEL_0_24
 from node.language.v2.steps.control import DETACHED
 
@@ -95,3 +97,18 @@ def is_only_compensated(x: Execution, operation: ResolveOperation) -> bool:
     if x.calls is not None and not x.status and operation.path:
         return operation.path[0] in {event.call for event in x.calls.events}
     return x.status != "failed" and bool(x.status or decided_status(x))
+
+
+def check_has_result(x: Execution, operation: ResolveOperation) -> None:
+    """Refuse a write that took effect without its result, if later steps may read that. A finding is final."""
+    is_blocked = x.saga is not None and x.saga.waits_for == PERSON
+    if (
+        operation.is_result_omitted
+        and in_doubt_key(x, operation.step, operation.path) is not None
+        and not (is_blocked or is_only_compensated(x, operation))
+    ):
+        text = (
+            f"the steps after {format_place(operation.step, operation.path)} may read its result, so send it as "
+            "`result` (--value); send null if it has none"
+        )
+        raise RequestInvalid(text, code="missing_field", status=422, problems=[Problem("result", text)])

@@ -15,6 +15,7 @@ from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.leader.operations.approval_bypass import check_skip
 from node.coordinator.leader.operations.failed_steps import (
     check_failed_step,
+    check_has_result,
     editable_record,
     is_last_obstacle,
     is_only_compensated,
@@ -195,6 +196,7 @@ class OperationHandler:
         value = operation.value
         if value is not None:
             step = self._step_index(program.plan, operation.step)
+            check_has_result(x, operation)
             value = await self._replacements.prepare_replacement_result(
                 x, program, step, value, operation.path, is_compensated=is_only_compensated(x, operation)
             )

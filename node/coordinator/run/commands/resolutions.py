@@ -21,6 +21,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage, decode_execution
+from node.coordinator.state.executions.journal import EntryKind, operation_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import Finding, RetryState, place_key
 from node.coordinator.state.executions.saga import PERSON
@@ -42,7 +43,16 @@ def in_doubt_key(x: Execution, step: str, path: tuple[int, ...]) -> str | None:
 def not_in_doubt_text(x: Execution, step: str, path: tuple[int, ...]) -> str:
     """Return the refusal for a step that is not in doubt. It names the writes that are."""
     state = x.retry_state or RetryState()
-    text = f"{format_place(step, path)} is not in doubt in execution {x.id}; "
+    name = format_place(step, path)
+    for entry in reversed(x.journal):
+        about = operation_of(entry) if entry.kind == EntryKind.OPERATION and entry.path == path else {}
+        if about.get("event") == "write_resolved" and about["step"] == step:
+            return _already_resolved(name, about["took_effect"])
+    if (finding := state.findings.get(place_key(step, path))) is not None and not finding.is_skip:
+        return _already_resolved(name, finding.value is not None)
+    text = f"{name} is not in doubt in execution {x.id}; "
+    if not path and any(each.step == step for each in state.in_doubt.values()):
+        text = f"step {step} has run several times, so give the `path` of its in-doubt write; "
     if state.in_doubt:
         places = [
             f"`{each.step}{' --path ' * bool(each.path)}{','.join(map(str, each.path))}`"
@@ -52,6 +62,10 @@ def not_in_doubt_text(x: Execution, step: str, path: tuple[int, ...]) -> str:
     if any(link.may_be_in_doubt for link in state.children.values()):
         return f"{text}resolve a child's write in the child, as `thaiyyal-node why {x.id}` shows"
     return f"{text}it has no in-doubt write"
+
+
+def _already_resolved(name: str, took_effect: bool) -> str:
+    return f"{name} is already resolved: {'it took effect' if took_effect else 'it had no effect'}. A finding is final"
 
 
 class ResolveWrite(Command, frozen=True, tag=44):
@@ -181,6 +195,8 @@ class ResolveEndedWrite(Revive, frozen=True, tag=721):
         values = [finding.value] if finding is not None and finding.value is not None else []
         if missing := t.state.payloads.reference_problem(x.tenant, *values):
             return CommandRefused("payload_unknown", missing)
+        if finding is not None and not finding.at:
+            retry_state_of(x).findings[place_key(self.write, self.path)] = replace(finding, at=t.now)
         remember_operation(x, self.key)
         replace_record(t, x, definition, values)
         return x

@@ -26,7 +26,7 @@ from node.coordinator.run.lifecycle.waits import begin_wait
 from node.coordinator.run.recordings.recorded_events import LookupKind
 from node.coordinator.run.retries.failures import fail_attempt, give_more_memory
 from node.coordinator.run.retries.findings import finding_for, has_had_no_effect, supplied_entry
-from node.coordinator.run.retries.in_doubt_writes import note_doubt, note_error
+from node.coordinator.run.retries.in_doubt_writes import note_doubt, note_error, note_stopped_write
 from node.coordinator.run.retries.retry_tracking import write_succeeded
 from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
@@ -97,6 +97,7 @@ def apply_result(
         if result.error is not None:
             note_error(t, x, program, scope, attempt, result.error)
             note_doubt(t, x, program, scope, attempt, result.error)
+            note_stopped_write(t, x, program, scope, attempt.segment, result.error.code)
         report_late(t, x, program, scope, attempt, result)
     elif result.error is not None:
         if not give_more_memory(t, x, program, scope, attempt, result.error):

@@ -26,6 +26,7 @@ from node.coordinator.run.retries.in_doubt_writes import (
     leaves_doubt,
     note_doubt,
     note_error,
+    note_stopped_write,
     repeat_expiry,
 )
 from node.coordinator.run.retries.loop_locations import with_loop_location
@@ -191,6 +192,7 @@ def lose_attempt(
     if is_stopping(x, program, scope, attempt):
         note_error(t, x, program, scope, attempt, None, is_lost=True)
         note_doubt(t, x, program, scope, attempt, None)
+        note_stopped_write(t, x, program, scope, attempt.segment, error.code)
         report_late(t, x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
         return
     node = program.last_steps[attempt.segment]

@@ -66,7 +66,7 @@ def journal_findings(now: float, x: Execution) -> None:
     findings = x.retry_state.findings if x.retry_state is not None else {}
     for place, finding in list(findings.items()):
         if not finding.is_journaled and not finding.is_skip:
-            x.journal.append(resolution_entry(now, finding))
+            x.journal.append(resolution_entry(finding.at or now, finding))
         if finding.value is None:
             del findings[place]
         else:

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
 from node.coordinator.run.retries.findings import finding_for
 from node.coordinator.run.retries.retry_tracking import retry_state_of
 from node.coordinator.run.retries.write_errors import (
@@ -23,6 +24,7 @@ from node.coordinator.run.retries.write_errors import (
 from node.coordinator.run.sagas.compensations import register_compensation
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, LoopBody, Scope
+from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, lost_key, place_key
 from node.feature_levels import (
@@ -256,3 +258,12 @@ def note_doubt(
         scope.doubts[attempt.segment] = suffix
     elif scope.doubts:
         scope.doubts.pop(attempt.segment, None)
+
+
+def note_stopped_write(
+    t: Transition, x: Execution, program: Program, scope: Scope, segment: int, code: str
+) -> None:
+    """Show in the history that a write is in doubt, although its step ends as stopped and not as failed."""
+    if t.state.level >= LEVEL_0_24 and (write := in_doubt_write(x, program, scope, segment)) is not None:
+        entry = operation_entry(t.now, "write_in_doubt", path=scope.path, step=write.step, code=code)
+        add_journal_entry(t, x, program, scope, entry)

@@ -70,6 +70,7 @@ class Finding(Struct, array_like=True, frozen=True):
     reason: str
     is_skip: bool = False  # the step was skipped; otherwise an in-doubt write was resolved
     is_journaled: bool = False  # an ended execution gets the journal entry when it continues
+    at: float = 0.0  # when it was stored in a record that did not continue
 
 
 class ChildLink(Struct, array_like=True, gc=False):

@@ -149,7 +149,9 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
 class ResolveWriteBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The body of `POST /v1/executions/{id}/steps/{step}/resolve`.
 
-    If the write took effect, `result` becomes the step's result. `path` selects the iteration of a step in a loop,
+    If the write took effect, `result` becomes the step's result. It is required if later steps can read it.
+
+    `path` selects the iteration of a step in a loop,
     or the number of a function's call.
     """
 
@@ -335,7 +337,12 @@ async def resolve(call: Call, body: ResolveWriteBody) -> AnyReply:
     if not body.took_effect and value != _NIL:
         raise invalid_value("result", "a write that took no effect has no result")
     operation = ResolveOperation(
-        call.parameters["step"], tuple(body.path), value if body.took_effect else None, body.by, body.reason
+        call.parameters["step"],
+        tuple(body.path),
+        value if body.took_effect else None,
+        body.by,
+        body.reason,
+        is_result_omitted=body.result is UNSET,
     )
     return await _operate(call, operation, body.key)
 

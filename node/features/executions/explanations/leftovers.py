@@ -1,20 +1,25 @@
-"""Explains the work that an ended execution has left undone: tasks that were cut off, and unread signals."""
+"""Explains the work that an ended execution has left undone: cut-off tasks, unread signals and resolved writes."""
 
 from __future__ import annotations
 
-from typing import Any
+from itertools import islice
+from typing import Any, Final
 
 from node.coordinator.interface.approvals import APPROVAL
 from node.coordinator.interface.executions import (
     SIGNALS_UNREAD,
     TASK_CUT_OFF,
     EntryKind,
+    Finding,
     Program,
     operation_of,
 )
+from node.coordinator.interface.rules import format_place
 from node.coordinator.interface.state import Execution
 from node.coordinator.interface.views import StepWaitReason
 from node.features.executions.explanations.wording import format_count
+
+_FINDINGS_MAX: Final = 20
 
 
 def leftover_reasons(x: Execution, program: Program) -> list[StepWaitReason]:
@@ -29,7 +34,20 @@ def leftover_reasons(x: Execution, program: Program) -> list[StepWaitReason]:
             found.append(_cut_off(x, program, detail))
         elif event == SIGNALS_UNREAD:
             found.append(_unread(x, program, detail))
-    return found[::-1]
+    findings = x.retry_state.findings.values() if x.retry_state is not None else ()
+    return found[::-1] + [_resolved(each) for each in islice(findings, _FINDINGS_MAX) if not each.is_skip]
+
+
+def _resolved(finding: Finding) -> StepWaitReason:
+    took_effect = finding.value is not None
+    outcome = "it took effect, and is not sent again" if took_effect else "it had no effect"
+    return StepWaitReason(
+        step=finding.step,
+        path=finding.path,
+        code="write_resolved",
+        text=f"the write {format_place(finding.step, finding.path)} is resolved: {outcome}",
+        detail={"took_effect": took_effect},
+    )
 
 
 def _cut_off(x: Execution, program: Program, detail: dict[str, Any]) -> StepWaitReason:

@@ -87,7 +87,7 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
         )
     report = await report_writes(coordinator, x, program)
     if report.resent and why.to_change == f"thaiyyal-node executions retry {x.id}":
-        advice = f"check the service; if no in-doubt write took effect: {why.to_change} --resend-unknown"
+        advice = f"resolve each write, or, if the service honours idempotency keys: {why.to_change} --resend-unknown"
         why = replace(why, to_change=advice)
     retained = x.retry_state.retained_keys.values() if x.retry_state is not None else ()
     if x.status == "failed" and (

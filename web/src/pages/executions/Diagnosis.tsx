@@ -4,7 +4,7 @@ import { CircleHelp } from "lucide-react"
 import { useCallback, useState } from "react"
 import { apiPath, ENDED, type Execution, get, type Heartbeat, type Json, post, type Write } from "../../api"
 import { postWithConsent } from "../../consent"
-import { pluralize } from "../../format"
+import { pluralize, sentence } from "../../format"
 import { usePolling, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
 import { useReader } from "../../masks/RevealScope"
@@ -73,7 +73,7 @@ const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 const IN_DOUBT_SENTENCE = /\. The write .* in doubt and may have taken effect\.$/
 
 const UPSTREAM_WAIT_CODES = new Set(["steps_before", "join"]) // These steps wait for others, whose reasons are more useful.
-const LEFTOVER_CODES = new Set(["task_cut_off", "signals_unread"])
+const LEFTOVER_CODES = new Set(["task_cut_off", "signals_unread", "write_resolved"])
 const CONNECTION_ERROR_CODES = new Set(["connection_failed", "connection_missing"])
 /** Reasons that block the whole execution have no code, so a budget is recognized by its text. */
 const BY_BUDGET = /^the budgets? /
@@ -127,7 +127,7 @@ function Reasons({
   const inDoubt = <InDoubtItems writes={writes} execution={execution.id} mayResolve />
   const leftovers = (data?.reasons ?? [])
     .filter(({ code }) => LEFTOVER_CODES.has(code))
-    .map(({ text }) => <li key={text}>{text}</li>)
+    .map(({ code, text }) => <li key={text}>{code === "write_resolved" ? sentence(text) : text}</li>)
   const notesLabel = isInDoubt ? "In-doubt writes" : refusals.length ? "Access denials" : "Unfinished work"
   const onlyNotes = (refusals.length > 0 || isInDoubt || leftovers.length > 0) && (
     <div className="why" role="status" aria-label={notesLabel}>

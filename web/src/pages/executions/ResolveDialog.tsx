@@ -22,7 +22,7 @@ export async function resolveWrites(id: string, writes: InDoubtWrite[], { outcom
   const reason = "from the console"
   const body = {
     took_effect,
-    result: took_effect ? await uploadFilesIfLarge(result ?? null) : undefined,
+    result: took_effect && result !== undefined ? await uploadFilesIfLarge(result) : undefined,
     reason,
   }
   let last: Execution | undefined
@@ -72,8 +72,7 @@ export function FindingFields({
           label="Result"
           value={finding.result}
           onChange={(result) => onChange({ ...finding, result })}
-          placeholder="null"
-          hint="Enter the JSON value that the step would have returned. Later steps and its compensation read it."
+          hint="Enter the JSON value that the step would have returned, or null. Later steps and its compensation read it."
         />
       )}
     </>

@@ -200,6 +200,10 @@ function apply(states: StepStates, event: HistoryEvent) {
       state.waitsFor = `dead letter ${detail.dead_letter}`
       open(state, "wait", time, "as a dead letter")
       break
+    case "write_in_doubt":
+      close(state, time, true)
+      state.status = "outcome_unknown"
+      break
     case "write_resolved":
       state.status = detail.took_effect ? "completed" : "failed"
       break

@@ -106,16 +106,18 @@ export function MonthView({ month, days, dense, today, zone, chosen, onMonth, on
                       data-day={day}
                       tabIndex={day === tabStopDay ? 0 : -1}
                       aria-current={day === today ? "date" : undefined}
-                      aria-label={`${longDay(day)}${summary && `: ${summary}`}`}
                       onClick={() => onChoose(day)}
                     >
-                      <b>{Number(day.slice(8))}</b>
-                      <DaySummary entries={entries} />
-                      {isMore && (
-                        <span className="status is-due">
-                          <i aria-hidden="true" />…
-                        </span>
-                      )}
+                      <span className="unseen">{`${longDay(day)}${summary && `: ${summary}`}`}</span>
+                      <span className="day-cell" aria-hidden="true">
+                        <b>{Number(day.slice(8))}</b>
+                        <DaySummary entries={entries} />
+                        {isMore && (
+                          <span className="status is-due">
+                            <i />…
+                          </span>
+                        )}
+                      </span>
                     </button>
                   </td>
                 )
