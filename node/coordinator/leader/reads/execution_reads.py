@@ -44,6 +44,7 @@ from node.coordinator.state.state import decode_control
 from node.coordinator.state.store.history import SEARCHED_ROWS_MAX, HistoryFilter
 from node.coordinator.state.store.history_copy import decode_record
 from node.coordinator.state.store.stores import Stores
+from node.coordinator.state.store.text_search import folded, has_text
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
 from node.language.messages import ControlPlan
 from node.pages import Page
@@ -417,8 +418,7 @@ class ExecutionReader:
             return False
         if criteria.text is not None:
             error = x.error.message if x.error is not None else ""
-            words = "\n".join((x.id, x.workflow_id, x.business_key, error, *x.tags, *x.tags.values()))
-            if criteria.text.lower() not in words.lower():
+            if not has_text(folded(criteria.text), x.tags, x.id, x.workflow_id, x.business_key, error):
                 return False
         return criteria.status is None or status_of(x, self.is_running) == criteria.status
 

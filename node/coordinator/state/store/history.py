@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,6 +33,7 @@ from node.coordinator.state.store.recordings import RecordingLimits, RecordingSt
 from node.coordinator.state.store.retention import CountLimit, HistoryRetention
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
+from node.coordinator.state.store.text_search import folded, has_text
 from node.number_set import NumberSet
 from node.tenants import key_of, name_of
 
@@ -70,8 +70,9 @@ NUMBER_MAX: Final = (1 << 63) - 1  # the largest SQLite integer
 _UNBOUNDED: Final = RecordingLimits(NUMBER_MAX, NUMBER_MAX, float("inf"))
 
 
+_decode_tags: Final = json.JSONDecoder().decode
 SEARCHED_ROWS_MAX: Final = 20_000
-"""The maximum rows that a search scans without an index. This takes about 50 ms of the history thread."""
+"""The maximum rows that a search scans without an index. A text search takes about 100 ms of the history thread."""
 
 
 _TAGGED: Final = "tags CROSS JOIN executions ON executions.number = tags.number"
@@ -696,10 +697,11 @@ class HistoryReader:
             conditions.append("created_at < ?")
             values.append(filters.until)
         if filters.text is not None:
-            columns = ("id", "workflow_id", "error", "tags")
-            conditions.append(f"({' OR '.join(f'{column} LIKE ? ESCAPE char(92)' for column in columns)})")
-            escaped = re.sub(r"([%_\\])", r"\\\1", filters.text)
-            values += [f"%{escaped}%"] * len(columns)
+            wanted = folded(filters.text)
+            self._connection.create_function(
+                "has_text", 4, lambda tags, *fields: has_text(wanted, _decode_tags(tags), *fields)
+            )
+            conditions.append("has_text(coalesce(tags, '{}'), id, workflow_id, coalesce(error, ''))")
         if filters.step_type is not None:
             conditions.append("plan IN (SELECT hash FROM plans WHERE instr(control, ?))")
             values.append(filters.step_type.encode())

@@ -49,3 +49,19 @@ def test_an_old_key_is_on_the_first_page_of_a_search_that_needs_a_scan(tenant, m
         old, *_ = (client.wait(client.start(workflow_id="invoice", business_key=key).id) for key in "xyz")
         eventually(lambda: not client.list(text=old.id).executions, what="the executions are on disk")
         assert [each.id for each in client.list(lookup="x", since="1h").executions] == [old.id]
+
+
+def test_a_search_finds_the_same_text_in_a_running_and_an_ended_execution(tenant):
+    texts = ["müller", "MU\u0308LLER", "заказ", 'з "7"\\', "köln", "city:KÖLN", "100%"]
+    with tenant.client() as client:
+        client.register_workflow(WAITS, workflow_id="order")
+        key, tags = 'MÜLLER-Заказ "7"\\', {"city": "KÖLN", "paid": "100%"}
+        id = client.start(workflow_id="order", business_key=key, tags=tags).id
+
+        def found():
+            return [text for text in [*texts, "u00dc", "1%0"] if client.list(text=text).executions]
+
+        assert found() == texts
+        client.signal(id, "go")
+        client.wait(id)
+        assert found() == texts
