@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -17,9 +18,10 @@ from cli.common.options import complete_file_path, option_group, parse_pairs, ye
 from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
 from cli.debugging.time_travel.formatting import escape_unprintable
 from cli.executions.batch_changes import by_option, reason_option, show_changed
-from cli.ui.output import print_json
-from thaiyyal.api.executions.forks import ForkOptions
+from cli.ui.output import abbreviate_list, print_json
+from thaiyyal.api.executions.forks import ForkOptions, ForkPreview
 from thaiyyal.client import Client, Execution
+from thaiyyal.errors import ApiError
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,18 +112,36 @@ def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, a
         given: ForkOptions = {**options, "repeat_writes": is_confirmed}
         return call_node(addresses, lambda client: client.fork(execution_id, arguments.from_step, **given))
 
+    def preview() -> ForkPreview:
+        return call_node(
+            addresses, lambda client: client.fork(execution_id, arguments.from_step, dry_run=True, **options)
+        )
+
     if not arguments.dry_run:
+        if arguments.inputs is not None or arguments.results:
+            with suppress(ApiError):  # The fork itself reports the error.
+                _warn_of_stale_results(preview())
         execution = with_consent(send, arguments.yes)
         show_changed([(execution.id, execution)], as_json=as_json)
         return
-    forecast = call_node(
-        addresses, lambda client: client.fork(execution_id, arguments.from_step, dry_run=True, **options)
-    )
+    forecast = preview()
     if as_json:
         print_json(forecast.raw)
         return
     for line in forecast.lines:
         click.echo(escape_unprintable(line))
+
+
+def _warn_of_stale_results(forecast: ForkPreview) -> None:
+    """Print a warning if the fork reuses results that were computed from a value that it changes."""
+    if stale := [each for each in forecast.kept if each.stale]:
+        values = abbreviate_list(dict.fromkeys(name for each in stale for name in each.stale))
+        steps = abbreviate_list(each.step + "".join(f"[{index}]" for index in each.path) for each in stale)
+        text = (
+            f"Warning: these steps used the old value of {values}, and do not run again: {steps}. "
+            "To apply your change to them, fork from an earlier point."
+        )
+        click.echo(escape_unprintable(text), err=True)
 
 
 async def _resolve_step(execution_id: str, text: str, client: Client) -> StepTarget:

@@ -73,7 +73,7 @@ from node.coordinator.run.lifecycle.triggers import (
 from node.coordinator.run.lifecycle.version_routing import record_routing
 from node.coordinator.run.retries.dead_letters import redrive_dead_letter, unpause, why_not_resolvable
 from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX, may_retry, retry_delay_s
-from node.coordinator.run.retries.findings import add_to_record
+from node.coordinator.run.retries.findings import add_to_record, supplied_results, writes_without_effect
 from node.coordinator.run.retries.in_doubt_writes import (
     REPEATABLE_S,
     in_doubt_write,

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.features.dead_letters.shop import DEAD_LETTER, Shop
+from tests.features.dead_letters.test_consent import refusal
 from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.rigs.classified_data import flow, node_options, step
@@ -24,6 +25,11 @@ CODE = """
         with contextlib.suppress(Exception):
             await ctx.call("http", method="POST", url=url, body={"n": 505})
         calls = [ctx.call("http", method="POST", url=url, body={"n": n}) for n in (601, 602)]
+        return [each["receipt"] for each in await asyncio.gather(*calls)]
+
+    @workflow
+    async def payout(ctx, url: str):
+        calls = [ctx.call("http", method="POST", url=url, body={"n": n}) for n in (4, 601, 602)]
         return [each["receipt"] for each in await asyncio.gather(*calls)]
 
     @workflow
@@ -276,6 +282,59 @@ def test_a_write_of_a_terminated_execution_is_resolved_and_a_fork_still_needs_co
     assert shop.client.why(id)["writes"] == []
     with pytest.raises(ApiError, match="would repeat these writes"):
         shop.client.fork(id, "pay")
+
+
+def fail_in_doubt(shop, monkeypatch, name, id, requests):
+    """Let the execution fail once it has sent its requests. The service then accepts every request."""
+    eventually(lambda: len(sent(shop, name)) == requests, what="the requests", every_s=0.01)
+    shop.sink.answer_waiting()
+    assert shop.client.wait(id).status == "failed"
+    monkeypatch.setattr(shop.sink, "behave", lambda request: Behaviour())
+
+
+@pytest.mark.parametrize("start", ["item", "after", "last", "call", "call-last"])
+def test_a_fork_sends_only_the_write_that_had_no_effect(shop, monkeypatch, start):
+    name, client, write = f"payout-{start}", shop.client, "http" if "call" in start else "pay"
+    if "call" in start:
+        id = client.start(workflow_id="payout", inputs={"url": shop.sink.url(name)}).id
+    else:
+        id = client.start(loop(shop, name, [4, 601, 602], max_concurrency=3)).id
+    fail_in_doubt(shop, monkeypatch, name, id, 3)
+    where = {"from_step": "after"} if start == "after" else {"from_step": write, "path": [2]}
+    if "last" in start:
+        where = {"at": len(list(client.history(id)))}
+    text = refusal("repeat_writes", client.fork, id, **where)
+    assert f"twice: {write}[1] (in doubt), {write}[2] (in doubt). " in text
+    assert f"executions resolve {id} {write} --path 1" in text
+
+    client.resolve(id, write, took_effect=True, result=PAID, path=[1])
+    client.resolve(id, write, took_effect=False, path=[2])
+    assert f"twice: {write}[1]. " in refusal("repeat_writes", client.fork, id, write, path=[1])
+    preview = client.fork(id, dry_run=True, **where)
+    assert preview.writes_again == ()
+    assert [each.path for each in preview.kept if each.step == write] == [(0,), (1,)]
+    fork = client.fork(id, **where).id
+    assert completed(shop, fork)[1] == 99
+    assert sent(shop, name) == [4, 601, 602, 602]
+
+    assert f"twice: {write}[2] in fork {fork}. " in refusal("repeat_writes", client.retry, id)
+    why = client.why(id)
+    assert why["text"].endswith(
+        f"It was forked as {fork} (completed). "
+        f"Do not retry it, because that would repeat these writes: {write}[2] in fork {fork}."
+    )
+    assert (why.get("to_change", ""), [each["path"] for each in why["writes"]]) == ("", [[2]])
+
+
+def test_a_fork_from_a_top_level_step_takes_the_supplied_result_of_another_branch(shop, monkeypatch):
+    other = step("other", "http", method="POST", url=shop.sink.url("branches"), body={"n": 602})
+    steps = [step("go", "number", value=1), step("n", "number", value=601), pay(shop, "branches", n="input")]
+    id = shop.client.start(flow(*steps, other, edges="go>n n>pay go>other")).id
+    fail_in_doubt(shop, monkeypatch, "branches", id, 2)
+    shop.client.resolve(id, "pay", took_effect=True, result=PAID)
+    shop.client.resolve(id, "other", took_effect=False)
+    fork = shop.client.wait(shop.client.fork(id, "other").id)
+    assert (fork.node_results["pay"], sent(shop, "branches")) == (PAID, [601, 602, 602])
 
 
 def test_executions_that_failed_at_one_step_are_recovered_together(shop):

@@ -77,7 +77,10 @@ def test_forks_of_a_loop_need_consent_only_for_the_iterations_that_another_has_w
     pay = step("pay", "http", method="POST", url=shop.sink.url("") + "{{ inputs.to }}-{{ item }}")
     id = shop.client.start(flow(each, pay, edges="each.item>pay"), inputs={"to": "rounds"}).id
     assert status(shop, id) == "failed"
-    ended_fork(shop, id, "pay", "failed", path=[1], inputs={"to": "declining"})
+    done = shop.cli("executions", "fork", id, "pay[1]", "--inputs", '{"to": "declining"}')
+    assert "used the old value of inputs.to, and do not run again: pay[0]." in done.stderr
+    assert status(shop, done.stdout.split()[0]) == "failed"
+    assert shop.client.why(id)["to_change"] == f"thaiyyal-node executions retry {id}"
     paid = ended_fork(shop, id, "pay", "completed", path=[1])
     assert f"twice: pay[1] in fork {paid}." in refusal("repeat_writes", shop.client.fork, id, "pay", path=[1])
 

@@ -2,7 +2,7 @@
 
 A fork, a resent delivery and an edited input all use new keys, so even a repeatable write may take effect twice. For
 the same reason, a retry or fork must not repeat the write of a relative (see sent.py). A write needs no consent if it
-was definitely refused, never reached, or compensated.
+was definitely refused, never reached, compensated, or resolved as having had no effect.
 
 The writes of an execution that has not ended all count as sent, because it may send them at any moment. The decision
 therefore does not depend on whether one of them is sent just before or just after the check.
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.api.shared.writes.report import StepAtPath
+from node.api.shared.writes.report import StepAtPath, resolve_command
 from node.api.shared.writes.resent import CHECKED_AT_ONCE, InDoubtCheck, join_names
 from node.api.shared.writes.sent import SentWrites, WriteFinder, is_link_of, pending_steps, retried_steps
 from node.coordinator.interface.executions import DeadLetter, Program, RetryState, letter_id, place_key
@@ -61,15 +61,22 @@ async def check_fork(
     if origin.status and known is not None and known.counts["writes_again"] == len(known.writes_again):
         places = [(write.step, write.path) for write in known.writes_again]
     if names := await WriteFinder(coordinator).names(sent, places):
-        raise _refusal(
-            "the fork",
-            names,
-            origin,
-            "To avoid that, fork from a later step, or continue a failed execution with `thaiyyal-node executions "
-            "retry`",
-        )
+        raise _refusal("the fork", names, origin, _instead_of_fork(sent, places))
     if names := await _made_by_relatives(coordinator, fork, program):
         raise _refusal("the fork", names, None, "To avoid that, use the execution that has made them")
+
+
+def _instead_of_fork(sent: SentWrites, places: Sequence[StepAtPath]) -> str:
+    """Return the advice for a fork that would repeat the writes of its origin at these places."""
+    x = sent.x
+    if not x.status:
+        return "To avoid that, wait until it has ended, or cancel it"
+    if in_doubt := [place for place in places if place in sent.in_doubt]:
+        return (
+            "Check the service, and resolve each in-doubt write first: "
+            f"`{resolve_command(x, *in_doubt[0])}` with `--no-effect` or `--took-effect`"
+        )
+    return "To avoid that, fork from a step or iteration that these writes do not depend on, and leave them unchanged"
 
 
 async def with_writes_of_relatives(
@@ -84,6 +91,19 @@ async def with_writes_of_relatives(
 async def _made_by_relatives(coordinator: Coordinator, fork: Execution, program: Program) -> list[str]:
     steps = pending_steps(fork, program)
     return await WriteFinder(coordinator).names_in_relatives(fork, program, steps, checked=fork.origin or "")
+
+
+async def repeated_by_retry(
+    coordinator: Coordinator, x: Execution, program: Program, skipped: str = ""
+) -> list[str]:
+    """Return the writes of relatives that a retry would repeat. The step `skipped` does not run."""
+    steps = [step for step in retried_steps(x, program) if step != skipped]
+    # The relatives that had ended when this execution was created were checked at that time.
+    names = await WriteFinder(coordinator, since=x.created_at).names_in_relatives(x, program, steps)
+    if steps and not names:
+        x = with_retry_state(coordinator.state, x, program)
+        names = await WriteFinder(coordinator).names_in_forks_of_children(x, is_link_of(steps))
+    return names
 
 
 class RetryCheck(InDoubtCheck):
@@ -105,8 +125,10 @@ class RetryCheck(InDoubtCheck):
 
     async def retry(self, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool]) -> None:
         """Check the unfinished steps of a failed execution."""
-        if not self._repeat_writes:
-            await self._check_forks(x, program)
+        if not self._repeat_writes and (
+            names := await repeated_by_retry(self._coordinator, x, program, self._skipped)
+        ):
+            raise _refusal("the retry", names, None, "To avoid that, leave this execution as it is")
         if not self._resend_unknown:
             await super().retry(x, program, runs_again)
 
@@ -119,17 +141,6 @@ class RetryCheck(InDoubtCheck):
                 await asyncio.sleep(0)
         if not self._resend_unknown:
             await super().redrive(dead_letters)
-
-    async def _check_forks(self, x: Execution, program: Program) -> None:
-        coordinator = self._coordinator
-        steps = [step for step in retried_steps(x, program) if step != self._skipped]
-        # The relatives that had ended when this execution was created were checked at that time.
-        names = await WriteFinder(coordinator, since=x.created_at).names_in_relatives(x, program, steps)
-        if steps and not names:
-            x = with_retry_state(coordinator.state, x, program)
-            names = await WriteFinder(coordinator).names_in_forks_of_children(x, is_link_of(steps))
-        if names:
-            raise _refusal("the retry", names, None, "To avoid that, leave this execution as it is")
 
     async def _check_children(self, dead_letter: DeadLetter) -> None:
         """Check the children that a redrive continues. A fork of the live execution itself has had consent."""

@@ -18,8 +18,10 @@ from node.coordinator.interface.rules import (
     REPLACED,
     forks_of,
     format_place,
+    supplied_results,
     undone_steps,
     with_retry_state,
+    writes_without_effect,
 )
 from node.coordinator.interface.state import PHASE_MASK, EventKind, Execution, SegmentPhase, is_compensated
 from node.errors import Forbidden, NotFound
@@ -95,7 +97,8 @@ class SentWrites:
             and x.migrated is None
             and len(x.journal) <= coordinator.state.limits.journal_max
         )
-        self._undone, self._effects = undone_steps(x), effects_of(program)
+        self._without_effect = undone_steps(x) | writes_without_effect(x, program)
+        self._effects = effects_of(program)
         self._read_journal()
         self.steps = {step: at for step, at in self._effects.items() if self._may_have_run(step, at)}
 
@@ -151,7 +154,7 @@ class SentWrites:
         """Yield the places whose write may have taken effect. A step of an earlier version is assumed to have."""
         for place in sorted(places, key=lambda place: place not in self.in_doubt):
             is_sent = place[0] in self.steps or place[0] not in self._effects
-            if is_sent and place not in self._refused and place not in self._undone:
+            if is_sent and place not in self._refused and place not in self._without_effect:
                 yield place
 
 
@@ -273,11 +276,12 @@ def is_link_of(steps: Collection[str]) -> Callable[[ChildLink], bool]:
 
 
 def _is_open_in(x: Execution, program: Program) -> Callable[[StepAtPath], bool]:
-    """Return a test that excludes the loop iterations and calls that `x` has completed or inherited."""
+    """Return a test that excludes supplied results, and iterations and calls that `x` has completed or inherited."""
     if is_compensated(x):
         return lambda _: True
     completed = _completed_places(x, program)
     if x.calls is not None:  # The journal omits inherited calls. A retry starts the failed calls again.
         ended = [each.call for each in x.calls.events if each.kind == EventKind.RESULT or not x.status]
         completed.update((x.calls.calls[number].step, (number,)) for number in ended if number >= 0)
-    return lambda place: not place[1] or place not in completed
+    supplied = supplied_results(x)
+    return lambda place: place not in supplied and (not place[1] or place not in completed)

@@ -5,16 +5,19 @@ Findings are identified by step ID and loop path, so they apply at any depth of 
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from node.coordinator.run.retries.retry_tracking import resolved_by_person, retry_state_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, BreakpointStop, Execution, Scope
-from node.coordinator.state.executions.journal import JournalEntry, operation_entry
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry, operation_of
 from node.coordinator.state.executions.program import Program
-from node.coordinator.state.executions.retry_state import Finding, RetainedKey, place_key
+from node.coordinator.state.executions.retry_state import Finding, RetainedKey, RetryState, place_key
+
+_Place = tuple[str, tuple[int, ...]]
+_MAY_HAVE_SENT: Final = (EntryKind.REDRIVEN, EntryKind.ATTEMPT_FAILED, EntryKind.FAILED, EntryKind.DEAD)
 
 
 def end_doubt(x: Execution, step: str, path: tuple[int, ...]) -> None:
@@ -79,6 +82,35 @@ def finding_for(x: Execution, program: Program, scope: Scope, segment: int) -> F
         return None
     finding = x.retry_state.findings.get(place_key(program.last_steps[segment], scope.path))
     return finding if finding is not None and finding.value is not None else None
+
+
+def supplied_results(x: Execution) -> dict[_Place, bytes]:
+    """Return the results that steps take instead of running again: those from people, and those that arrived late."""
+    state, found = x.retry_state or RetryState(), dict[_Place, bytes]()
+    for key in state.retained_keys.values():
+        write = state.lost_writes.get(key.late)
+        if write is not None and write.result is not None and write.output in write.result.outputs:
+            found[key.step, key.path] = write.result.outputs[write.output]
+    return found | {(each.step, each.path): each.value for each in state.findings.values() if each.value}
+
+
+def writes_without_effect(x: Execution, program: Program) -> set[_Place]:
+    """Return the writes of an ended execution that were resolved as having had no effect, and not sent again."""
+    if not x.status:
+        return set()
+    state, found, done = x.retry_state or RetryState(), set[_Place](), set[_Place]()
+    for entry in x.journal if x.migrated is None else ():
+        about = operation_of(entry) if entry.kind == EntryKind.OPERATION else {}
+        if about.get("event") == "write_resolved":
+            (done if about["took_effect"] else found).add((about["step"], entry.path))
+        elif "generation" in about or entry.kind in _MAY_HAVE_SENT:
+            found.clear()
+        elif entry.kind in (EntryKind.DONE, EntryKind.RESOLVED):
+            done.add((program.last_steps[entry.segment], entry.path))
+    # The journal may omit the later attempts of a loop iteration.
+    found = {place for place in found if not place[1]}
+    found.update([(each.step, each.path) for each in state.findings.values() if each.value is None])
+    return found - done - {(each.step, each.path) for each in state.in_doubt.values()}
 
 
 def store_finding(t: Transition, x: Execution, finding: Finding) -> None:

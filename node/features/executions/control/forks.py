@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -40,7 +40,7 @@ from node.coordinator.interface.registry import (
     check_no_mistakes,
     check_packages_usable,
 )
-from node.coordinator.interface.rules import build_fork, handler_refusal, uncombined_inputs
+from node.coordinator.interface.rules import build_fork, handler_refusal, supplied_results, uncombined_inputs
 from node.coordinator.interface.state import (
     Execution,
     StartAccepted,
@@ -274,17 +274,20 @@ async def _prepare(
             results=results,
             state_uses=state_uses,
         )
-    made = None
+    made, request = None, replace(operation, results=results)
     if isinstance(x, str):
-        made = await _fork_from_recording(
-            coordinator, origin, target, replace(operation, results=results), inputs, refusal=x
-        )
+        made = await _fork_from_recording(coordinator, origin, target, request, inputs, refusal=x)
+    elif state.level >= RECORDING_LEVEL and _loses_progress(origin, own, operation.step):
+        with suppress(NotRecorded, Conflict):  # The fork then needs consent for the writes that it repeats.
+            made = await _fork_from_recording(coordinator, origin, target, request, inputs, refusal="")
+    if made is not None:
         x = decode_execution(made.record)
         await _check_decisions(coordinator, origin, own, target, made)
         x.id, x.workflow_id, x.workflow_version = operation.id, target.workflow_id, target.version
         if target.compiled is not None:
             x.timeout_s = program.plan.max_execution_time_s or 0.0
-    else:
+    assert not isinstance(x, str), "the recording has replaced a refusal"
+    if made is None:
         await coordinator.replacements.check_fork(origin, x, own, results)
     x.trace = normalize_trace(operation.trace, with_state=coordinator.state.level >= EXTENDED_FIELDS_LEVEL)
     x.by_admin = x.by_admin or may_create_tokens(coordinator.state, coordinator.authorizer, current_caller())
@@ -300,6 +303,27 @@ async def _prepare(
     if x.calls is not None and x.calls.calls:
         await _check_replay(coordinator, origin, x, target, key)
     return _Prepared(x, program.plan, key, made, target.compiled)
+
+
+def _loses_progress(origin: Execution, program: Program, step: str) -> bool:
+    """Return whether `build_fork`, which inherits only finished tasks, would drop results that do not depend on `step`.
+
+    These are supplied results, the iterations of unfinished loops, and a loop or child with writes in the step's task.
+    """
+    ids = program.plan.step_ids
+    number = ids.index(step)
+    segment = program.segments[program.segment_of(number)]
+    loops = [*(origin.kept or ()), *[at for at, each in origin.attempts.items() if each.loop is not None]]
+    loops += [segment.index] if segment.effect == "wait" and program.has_effects[segment.index] else []
+    supplied = {id for id, _ in supplied_results(origin)}
+    for each in program.segments if supplied else ():
+        if not each.scope and each.body is not None and not supplied.isdisjoint(program.steps_in(each.body)):
+            loops.append(each.index)
+    steps = {program.segments[at].steps[0] for at in loops}
+    steps.update(
+        [each.steps[-1] for each in program.segments if not each.scope and ids[each.steps[-1]] in supplied]
+    )
+    return bool(steps - {number} - program.downstream_steps(number))
 
 
 async def _check_replay(

@@ -56,22 +56,22 @@ def last_event(who, id):
     return who.get(f"/v1/executions/{id}/history")["events"][-1]["seq"]
 
 
-def test_forking_from_a_step_in_a_loop_uses_the_event_before_it_started(admin, fork):
+def test_forking_from_a_step_in_a_loop_reruns_only_that_iteration(admin, fork):
     body = {"from_step": "discount", "path": [1], "inputs": {"totals": [20, 12, 30], "voucher": 10}}
     forecast = admin.send("POST", fork, body | {"dry_run": True})
     assert forecast["lines"] == [
-        transcribed("1", "discount[0]", "voucher"),
-        transcribed("discount[1], discount[2], each, total"),
+        transcribed("2", "discount[0]", "discount[2]", "voucher"),
+        transcribed("discount[1], each, total"),
     ]
     components = admin.get("/v1/openapi.json")["components"]
     jsonschema.validate(forecast, {"$ref": "#/components/schemas/ForkAnswer", "components": components})
     made = admin.ended(admin.send("POST", fork, body))
-    assert made["final_output"] == 5 + 2 + 20
+    assert made["final_output"] == 5 + 2 + 15
     forked = admin.get(f"/v1/executions/{made['id']}/history")["events"][2]
     assert (forked["type"], forked["detail"]["at"], forked["detail"]["kept"]) == (
         "execution_forked",
         forecast["at"],
-        1,
+        2,
     )
     assert admin.get(f"/v1/executions/{made['id']}/at/last?path=0")["node_results"]["discount"] == 5
 

@@ -7,7 +7,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from node.coordinator.interface.recordings import SpawnedLoop
-from node.coordinator.interface.rules import undone_steps
+from node.coordinator.interface.rules import undone_steps, writes_without_effect
 from node.coordinator.interface.state import LIVE, PHASE_MASK, LoopBody
 from node.coordinator.interface.views import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
 from node.features.debugging.recordings.forks.graph import (
@@ -84,7 +84,9 @@ def preview_of(
     writes: list[RepeatedWrite],
     notes: Sequence[str],
 ) -> ForkPreview:
-    """Count, summarize and truncate the lists of a forecast."""
+    """Count, summarize and truncate the lists of a forecast. A write that had no effect is not a repeat."""
+    without_effect = writes_without_effect(timeline.record, timeline.definition.program)
+    writes = [each for each in writes if (each.step, each.path) not in without_effect]
     stale, most = [each for each in reused if each.stale], forecast_items_max
     lines = [
         _describe_reused(len(reused), stale),

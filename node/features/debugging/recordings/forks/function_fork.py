@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.coordinator.interface.approvals import APPROVAL
 from node.coordinator.interface.executions import Program
 from node.coordinator.interface.leader_extensions import PossibleApproval
-from node.coordinator.interface.rules import compensated_steps, rewound, why_not_rewound
+from node.coordinator.interface.rules import compensated_steps, rewound, supplied_results, why_not_rewound
 from node.coordinator.interface.state import (
     NEVER,
     Call,
@@ -74,7 +74,10 @@ class FunctionFork:
             point = kinds.index(EventKind.CANCELLATION)
         if then.failed_at is not None and kinds[then.failed_at] == EventKind.FAILURE and not has_cleaned_up:
             point = min(point, then.failed_at)
-        self._rewind(then, point)
+        is_last = at == len(self._timeline.events)
+        self._rewind(then, point, repeats=NEVER if is_last and point == then.failed_at else None)
+        if is_last:
+            self._add_supplied_results()
         for scope in scopes_of(x):
             for attempt in scope.attempts.values():
                 if (
@@ -113,10 +116,29 @@ class FunctionFork:
             )
         if self._is_undo(call):
             self._owns_undos_from = call.after
-        if self._is_undo(call) or call.cancelled_after != NEVER:  # It would lose its race again.
+        cancelled_after, failed_at = call.cancelled_after, source.failed_at
+        if (
+            failed_at is not None
+            and call.after <= failed_at < point
+            and source.events[failed_at].kind == EventKind.FAILURE
+            and not why_not_rewound(source, self._program)
+        ):  # Otherwise the failure of a concurrent call would end the function of the fork too.
+            point, cancelled_after = failed_at, NEVER if cancelled_after > failed_at else cancelled_after
+        if self._is_undo(call) or cancelled_after != NEVER:  # It would lose its race again.
             self._rewind(source, call.after)
         else:
             self._rewind(source, point, repeats=number)
+        self._add_supplied_results(repeats=number)
+
+    def _add_supplied_results(self, *, repeats: int = NEVER) -> None:
+        """End the open calls that would take a supplied or a late result if the source continued."""
+        history, supplied = self.history, supplied_results(self._timeline.record)
+        ended = {repeats, *[event.call for event in history.events]}
+        for number, call in enumerate(history.calls):
+            value = supplied.get((call.step, (number,)))
+            if value is not None and number not in ended and call.cancelled_after == NEVER:
+                time = history.events[-1].at if history.events else history.started_at
+                history.events.append(CallEvent(int(EventKind.RESULT), number, time, value))
 
     def _rewind(self, history: CallHistory, point: int, *, repeats: int | None = None) -> None:
         """Cut the history after `point` events. With `repeats`, the later results of other open calls are retained."""

@@ -44,6 +44,7 @@ from node.features.debugging.recordings.forks.result_reuse import (
 )
 from node.features.debugging.recordings.forks.shared_state import UnreportedWrite, reusable_shared_states
 from node.features.debugging.recordings.forks.source_progress import SourceProgress
+from node.features.debugging.recordings.forks.step_start import event_before_step, progress_without_step
 from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.debugging.recordings.timeline import Timeline
 from node.values.classified_format import may_contain_classified
@@ -51,13 +52,10 @@ from node.values.encrypted_format import is_opaque
 from node.values.references import fields_of, text_of_element
 
 _CHILD: Final = "sub_workflow"
-_START_EVENTS: Final = frozenset(
-    {"step_started", "step_waiting", "step_failed", "step_skipped", "attempt_failed", "step_dead_lettered"}
-)
 
 
 class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
-    """Computes a fork from the state after event `at`, or else from just before `step` started in the round `path`.
+    """Computes a fork from the state after event `at`, or else one that reruns `step` in the round `path`.
 
     Raises `NoSuchEvent`, `NotRecorded` or `Conflict`.
     """
@@ -80,10 +78,13 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         if plan.code_step is not None or timeline.definition.plan.code_step is not None:
             return self._fork_function(reader, flow_of, Program(plan))
         at = self._event(timeline)
-        flow, past = (
-            flow_of(StoredDefinition(self.payload, plan, Program(plan))),
-            SourceProgress.at_event(timeline, at, flow_of),
-        )
+        flow = flow_of(StoredDefinition(self.payload, plan, Program(plan)))
+        if self.at is None:
+            past = progress_without_step(timeline, (self.step, self.path), at, flow_of)
+        else:
+            past = SourceProgress.at_event(timeline, at, flow_of)
+            if at == len(timeline.events):
+                past.add_supplied_results(timeline.record)
         given = {parse_step_in_round(name, flow.numbers): value for name, value in self.results.items()}
         inputs = _changed_inputs(reader, timeline.record.context, self.context)
         has_other_inputs = self.has_inputs and bool(inputs)
@@ -158,7 +159,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
             raise NoSuchEvent(
                 f"execution {self.id} has events 1 to {count}; there is no event {self.at}", last_event=count
             )
-        at = self.at or (_before_step(timeline, (self.step, self.path)) if last else 1)
+        at = self.at or (event_before_step(timeline, (self.step, self.path)) if last else 1)
         if at > last:
             reach = (
                 f"its recording ends at event {last}"
@@ -232,22 +233,6 @@ class _GraphCache:
                 DefinitionGraph(program, self._reader.plan(definition.payload)),
             )
         return self._known[id(program)][1]
-
-
-def _before_step(timeline: Timeline, place: StepInRound) -> int:
-    """Return the event before the step started. If it never started, return the event that scheduled it."""
-    ready = 0
-    for event in timeline.events:
-        if event.path == place[1] and event.step == place[0] and event.type in _START_EVENTS:
-            return event.seq - 1
-        if event.path == place[1] and event.type == "step_scheduled" and place[0] in event.detail["steps"]:
-            ready = ready or event.seq
-    if not ready:
-        raise Conflict(
-            f"the history does not show that {format_step_in_round(place)} started: specify the event with "
-            "`at`"
-        )
-    return ready
 
 
 def _changed_inputs(reader: RecordingReader, old: bytes | None, new: bytes | None) -> list[str]:

@@ -17,6 +17,7 @@ from node.coordinator.interface.recordings import (
     SharedStateUpdate,
     SpawnedLoop,
 )
+from node.coordinator.interface.rules import supplied_results
 from node.coordinator.interface.state import (
     PHASE_MASK,
     Attempt,
@@ -107,6 +108,25 @@ class SourceProgress:
             )
         past._read_state(timeline, last, flow_of)
         return past
+
+    def add_supplied_results(self, record: Execution) -> None:
+        """Settle the steps that would take a supplied or a late result if the source continued."""
+        for (id, path), value in supplied_results(record).items():
+            if id not in self.flow.numbers or (id, path) in self.settled:
+                continue
+            for each in [(self.flow.ids[step], path) for step in self.flow.segment_of[id].steps[:-1]]:
+                if each in self.partial_results:
+                    self.settled.setdefault(each, SettledStep(*each, self.partial_results[each]))
+            self.settled[id, path] = SettledStep(id, path, value)
+
+    def reopen_round(self, loop: StepInRound, index: int) -> None:
+        """Remove the results of a loop and of one of its rounds. The later rounds of a `while_loop` depend on it."""
+        self.settled.pop(loop, None)
+        self.in_progress.pop(loop, None)
+        if loop in self.spawned:
+            self.spawned[loop] = [each for each in self.spawned[loop] if each.first <= index]
+        if (ended := self.ended.get(loop)) is not None and 0 <= index - ended.first < len(ended.results):
+            ended.results[index - ended.first] = b""
 
     # ---- turns ------------------------------------------------------------------------------------------------
 
