@@ -60,6 +60,28 @@ def test_an_execution_is_found_by_its_business_key_with_or_without_its_workflow(
     expect(page.get_by_role("dialog").get_by_role("option").first).to_contain_text("order / 4711")
 
 
+def test_an_idempotency_key_finds_its_execution_which_is_compared_by_business_key(office: Office) -> None:
+    office.client.register_workflow(flow(step("one", "number", value=1)), workflow_id="payout")
+    good, bad = (
+        office.client.wait(office.client.start(workflow_id="payout", business_key=key).id).id
+        for key in ("GOOD", "BAD")
+    )
+    page = office.page("ann")
+    page.goto(f"/#/executions?text={bad}:pay:1")
+    expect(page.locator(".executions .extent .row > :nth-child(4)")).to_have_text(["BAD"])
+    search_palette(page, f"{bad}:pay:1")
+    page.keyboard.press("Enter")
+    expect(page).to_have_url(re.compile(f"#/executions/{bad}"))
+    page.get_by_role("tab", name="Compare").click()
+    for text in ("payout/GOOD", "missing", "GOOD"):
+        page.get_by_label("Compare with", exact=True).fill(text)
+        page.keyboard.press("Enter")
+        if text == "missing":
+            expect(page.get_by_text("No execution found")).to_be_visible()
+        else:
+            expect(page.locator(".compare thead a")).to_have_text(good[-10:])
+
+
 def test_the_manual_is_searched_in_full_and_its_text_is_fetched_once_on_demand(office: Office) -> None:
     page, fetched = office.page("ann"), []
     page.on("request", lambda request: fetched.append(1) if "manual.text" in request.url else None)

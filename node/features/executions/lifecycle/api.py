@@ -48,7 +48,7 @@ from node.coordinator.interface.views import (
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.execution_duration import duration_s
 from node.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
-from node.features.executions.lifecycle.lookup import with_lookup
+from node.features.executions.lifecycle.lookup import search_text, with_lookup
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.lifecycle.queries import GetExecutionWithInputs
@@ -328,7 +328,7 @@ async def list_executions(
         status=status,
         workflow=workflow,
         tag=tag,
-        text=text or None,
+        text=search_text(text) if text else None,
         since=since,
         until=until,
         limit=limit,

@@ -1,11 +1,21 @@
-"""Turns a search for `KEY` or `WORKFLOW/KEY` into a filter that uses the index of business keys."""
+"""Turns a search for `KEY`, `WORKFLOW/KEY` or the idempotency key of a write into a filter for the list."""
 
 from __future__ import annotations
+
+import re
+from typing import Final
 
 from msgspec.structs import replace
 
 from node.api.call import Call
 from node.api.shared.queries import ListExecutions
+
+_IDEMPOTENCY_KEY: Final = re.compile(r"\s*([0-9a-f]{26}):")
+
+
+def search_text(text: str) -> str:
+    """Return the text to search for. The idempotency key of a write stands for the execution whose ID it starts with."""
+    return key[1] if (key := _IDEMPOTENCY_KEY.match(text)) else text
 
 
 async def with_lookup(call: Call, query: ListExecutions, text: str, *, stale: bool) -> ListExecutions:

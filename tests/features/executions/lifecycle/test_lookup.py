@@ -33,6 +33,7 @@ def test_a_key_is_found_alone_or_with_its_workflow(tenant):
         }.items():
             assert [each.id for each in client.list(lookup=text).executions] == expected, text
         assert [each.id for each in client.list(text="027/1").executions] == [slash]
+        assert [each.id for each in client.list(text=f"{order}:pay:1").executions] == [order]
         assert not client.list(lookup="order/4711", workflow="invoice").executions
         with pytest.raises(ApiError) as raised:
             client.list(lookup="a", business_key="b")

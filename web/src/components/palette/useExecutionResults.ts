@@ -1,4 +1,4 @@
-/** Finds executions for the command palette, by business key or by ID. */
+/** Finds executions for the command palette, by business key, by ID or by the idempotency key of a write. */
 
 import { useEffect, useState } from "react"
 import type { ExecutionSummary } from "../../api"
@@ -11,6 +11,7 @@ import type { Result } from "./search"
 const MATCHES_MAX = 5
 const TYPING_PAUSE_MS = 150
 const ID_SUFFIX = /^(?=.*\d)[0-9a-f]{6,26}$/
+const IDEMPOTENCY_KEY = /^([0-9a-f]{26}):/
 /** A number is more often a key or a tag than the end of an ID. */
 const NUMBER = /^\d{1,25}$/
 
@@ -34,7 +35,7 @@ export function useExecutionResults(typed: string): [Result[], boolean] {
     about: `Execution ${shortId(id)}, ${words(status)}`,
     target: href(["executions", id]),
   }))
-  const id = text.toLowerCase()
+  const id = (IDEMPOTENCY_KEY.exec(text)?.[1] ?? text).toLowerCase()
   if (executions.length > MATCHES_MAX || (!found.length && NUMBER.test(text)))
     found.push({ title: `Search for ${text}`, about: "Executions", target: href(["executions"], { text }) })
   else if (!found.length && ID_SUFFIX.test(id))

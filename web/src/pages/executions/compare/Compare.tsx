@@ -17,6 +17,8 @@ import { compareOutcomes } from "./differences"
 import { useOutcomes } from "./useOutcomes"
 
 const ROWS_MAX = 500
+const KEY_MATCHES_MAX = 50
+const FULL_ID = /^[0-9a-f]{26}$/
 /** Show applies to one execution only, so the other execution stays masked. */
 const MASKED = new MaskedDataReader()
 
@@ -50,7 +52,7 @@ export function Compare({ execution, events, other, onOther }: CompareProps) {
         <input
           id="other"
           list="others"
-          placeholder="Execution ID"
+          placeholder="Execution ID or business key"
           value={text}
           onChange={({ target }) => {
             setText(target.value)
@@ -65,12 +67,12 @@ export function Compare({ execution, events, other, onOther }: CompareProps) {
         <button>Compare</button>
       </form>
       {other ? (
-        <Difference key={other} execution={execution} events={events} other={other} />
+        <Lookup key={other} execution={execution} events={events} other={other} />
       ) : (
         <Empty title="Choose an execution to compare">
           <p>
-            Enter an execution ID to see which steps, loop iterations or calls had a different status or
-            result.
+            Enter an execution ID or a business key to see which steps, loop iterations or calls had a
+            different status or result.
           </p>
           {candidates.length > 0 && (
             <div className="actions">
@@ -81,6 +83,21 @@ export function Compare({ execution, events, other, onOther }: CompareProps) {
       )}
     </div>
   )
+}
+
+/** Find the execution that `other` names. A business key means the latest other one, preferably of the same workflow. */
+function Lookup({ execution, events, other }: Omit<CompareProps, "onOther">) {
+  const query = new URLSearchParams({ lookup: other, limit: `${KEY_MATCHES_MAX}` })
+  const isId = FULL_ID.test(other)
+  const { data, error } = useQuery<{ executions: ExecutionSummary[] }>(
+    isId ? null : `/v1/executions?${query}`,
+  )
+  if (!isId && !data && !error) return <p className="hint">Loading…</p>
+  const found = data?.executions.filter(({ id }) => id !== execution.id) ?? []
+  const match =
+    found.find(({ workflow_id }) => workflow_id === execution.workflow_id) ?? found[0] ?? data?.executions[0]
+  const id = match?.id ?? other
+  return <Difference key={id} execution={execution} events={events} other={id} />
 }
 
 function Difference({ execution, events, other }: Omit<CompareProps, "onOther">) {
@@ -96,6 +113,8 @@ function Difference({ execution, events, other }: Omit<CompareProps, "onOther">)
     [ours.outcomes, theirs.outcomes],
   )
   const problem = error ?? ours.error ?? theirs.error
+  if (!data && error?.code === "not_found")
+    return <Empty title="No execution found">No single execution has this ID or business key.</Empty>
   if (!rows) return problem ? <ProblemNote problem={problem} /> : <p className="hint">Loading…</p>
   const masked = rows.filter(({ isMasked }) => isMasked).length
   const unknown = rows.filter(({ isUnknown }) => isUnknown).length
@@ -125,7 +144,7 @@ function Difference({ execution, events, other }: Omit<CompareProps, "onOther">)
             <th>Step</th>
             <th>This execution</th>
             <th>
-              <ExecutionId id={other} href={href(["executions", other])} />
+              <ExecutionId id={data!.id} href={href(["executions", data!.id])} />
             </th>
           </tr>
         </thead>
