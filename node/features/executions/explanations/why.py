@@ -38,6 +38,7 @@ from node.features.executions.explanations.cleanup import (
     explain_ended_cleanup,
     explain_futile_retry,
 )
+from node.features.executions.explanations.forks import with_forks
 from node.features.executions.explanations.functions import (
     explain_function,
     explain_futile_function_retry,
@@ -95,7 +96,7 @@ async def explain_execution(coordinator: Coordinator, execution_id: str) -> Exec
     ):
         text = f"The write {late[0]} has since reported that it succeeded, so a retry does not send it again."
         why = replace(why, text=f"{why.text.rstrip('.')}. {text}")
-    return with_writes(why, report)
+    return with_writes(await with_forks(coordinator, x, program, why), report)
 
 
 def _explain_live(state: State, x: Execution, view: LeaderView, status: Status) -> ExecutionExplanation:
