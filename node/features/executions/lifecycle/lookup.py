@@ -14,7 +14,7 @@ _IDEMPOTENCY_KEY: Final = re.compile(r"\s*([0-9a-f]{26}):")
 
 
 def search_text(text: str) -> str:
-    """Return the text to search for. The idempotency key of a write stands for the execution whose ID it starts with."""
+    """Return the text to search for. The idempotency key of a write stands for the ID of its execution."""
     return key[1] if (key := _IDEMPOTENCY_KEY.match(text)) else text
 
 
