@@ -337,6 +337,17 @@ def test_a_fork_from_a_top_level_step_takes_the_supplied_result_of_another_branc
     assert (fork.node_results["pay"], sent(shop, "branches")) == (PAID, [601, 602, 602])
 
 
+def test_a_fork_takes_a_supplied_result_although_its_task_never_reported(shop):
+    workflow = flow(step("n", "number", value=600), pay(shop, "unreported", n="input"), edges="n>pay")
+    id = shop.client.start(workflow).id
+    eventually(lambda: sent(shop, "unreported"), what="the request", every_s=0.01)
+    shop.client.terminate(id)
+    shop.client.resolve(id, "pay", took_effect=True, result=PAID)
+    fork = shop.client.fork(id, at=len(list(shop.client.history(id)))).id
+    assert (completed(shop, fork), sent(shop, "unreported")) == (PAID, [600])
+    assert "twice: pay. " in refusal("repeat_writes", shop.client.fork, id, "n")
+
+
 def test_executions_that_failed_at_one_step_are_recovered_together(shop):
     shop.client.register_workflow(
         loop(shop, "bulk", "inputs.items") | {"inputs": {"items": {}}}, workflow_id="bulk"

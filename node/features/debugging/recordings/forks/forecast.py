@@ -57,6 +57,8 @@ def forecast_of(
     ]
     remaining = _RemainingSteps(flow, started, inherited_loops(timeline))
     runs = [*remaining.steps(reuse.root, is_certain=True), *remaining.finally_steps()]
+    runs = [each for each in runs if (each.step, each.path) not in reuse.supplied]
+    reused_results += [ReusedResult(*place, stale_reads.stale(place), False) for place in reuse.supplied]
     writes = [
         RepeatedWrite(each.step, each.path, started.get((each.step, each.path)))
         for each in runs

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.coordinator.interface.approvals import APPROVAL, signal_steps_in
-from node.coordinator.interface.executions import Program
+from node.coordinator.interface.executions import Finding, Program, RetryState, place_key
 from node.coordinator.interface.leader_extensions import PossibleApproval, PreparedFork, parse_step_in_round
 from node.coordinator.interface.recordings import IN_RECORD, InheritedValues, SharedStateUpdate
 from node.coordinator.interface.rules import blank_fork, compensated_refusal, compensated_steps
@@ -183,6 +183,13 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
         root, journal = reuse.root, reuse.journal
         if len(journal) > self.entries_max:
             journal = [entry for entry in journal if not entry.path][-self.entries_max :]
+        # They count as skips, so that the fork does not compensate a write of its source.
+        findings = {
+            place_key(*place): Finding(
+                *place, value, "", "", f"result from execution {origin.id}", is_skip=True
+            )
+            for place, value in reuse.supplied.items()
+        }
         return replace(
             blank_fork(origin),
             plan=flow.program.plan.hash,
@@ -193,6 +200,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
             kept=root.kept,
             brought=root.brought or {},
             journal=journal,
+            retry_state=RetryState(findings=findings) if findings else None,
         )
 
 
@@ -332,7 +340,11 @@ def _check_not_compensated(
 ) -> None:
     """Refuse to reuse a write that the source has compensated at any time, unless it lost a race in the fork too."""
     was_compensated = compensated_steps(timeline.record, timeline.definition.program)
-    for id, path in [*(place for place, each in reuse.settled.items() if each.value), *reuse.resumed]:
+    for id, path in [
+        *(place for place, each in reuse.settled.items() if each.value),
+        *reuse.resumed,
+        *reuse.supplied,
+    ]:
         if was_compensated(id, path) and (id, path) not in given:
             around = [(step, path[:depth]) for depth, step in enumerate([*flow.enclosing_loops(id), id])]
             if reuse.losers.isdisjoint(around):

@@ -63,6 +63,8 @@ class ResultReuse:
         self.spawned: list[SpawnedLoop] = []
         self.resumed: dict[StepInRound, bytes] = {}
         """The outcomes of finished waits that their steps have not consumed yet."""
+        self.supplied: dict[StepInRound, bytes] = {}
+        """The supplied results of writes whose task must run, because its earlier steps were never reported."""
         self.losers: set[StepInRound] = set()
         """The first step of each segment that has lost a race which stays decided."""
         self.journal: list[JournalEntry] = []
@@ -194,6 +196,9 @@ class ResultReuse:
         if count:
             self._append_journal_entry(scope, segment, segment.steps[:count])
         id, _ = place = flow.main_step(segment), scope.path
+        known = self._past.settled.get(place) if place in self._past.supplied else None
+        if known is not None and known.value and id not in self._differences.steps:
+            self.supplied[place] = known.value
         found = (
             InheritedProgress()
             if id in self._differences.steps

@@ -65,6 +65,8 @@ class SourceProgress:
         self.settled: dict[StepInRound, SettledStep] = {}
         self.partial_results: dict[StepInRound, bytes] = {}
         """The results of pure steps in tasks that had not succeeded."""
+        self.supplied: set[StepInRound] = set()
+        """The steps that `add_supplied_results` has settled."""
         self.failed: set[StepInRound] = set()
         self.spawned: dict[StepInRound, list[SpawnedLoop]] = {}
         self.ended: dict[StepInRound, RoundResults] = {}
@@ -118,6 +120,7 @@ class SourceProgress:
                 if each in self.partial_results:
                     self.settled.setdefault(each, SettledStep(*each, self.partial_results[each]))
             self.settled[id, path] = SettledStep(id, path, value)
+            self.supplied.add((id, path))
 
     def reopen_round(self, loop: StepInRound, index: int) -> None:
         """Remove the results of a loop and of one of its rounds. The later rounds of a `while_loop` depend on it."""
