@@ -302,9 +302,6 @@ nav: # An entry without a title uses the first heading of its page.
           - reference/limits/cost.md
           - reference/limits/optimization.md
           - reference/limits/predictions.md
-          - reference/limits/membership.md
-          - reference/limits/network.md
-          - reference/limits/raft.md
           - reference/limits/regions.md
       - reference/metrics.md
       - reference/compatibility.md

@@ -22,6 +22,7 @@ log = logging.getLogger(__name__)
 RESTART_S: Final = 1.0
 """The delay before a failed service or partition is restarted. It doubles up to `RESTART_S_MAX`."""
 RESTART_S_MAX: Final = 60.0
+"""Longest delay before a failed service or partition is restarted."""
 STABLE_S: Final = 60.0
 """The time that a service must run without an error before it no longer counts as failing."""
 PARTITION: Final = "partition"

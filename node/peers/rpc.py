@@ -43,6 +43,7 @@ ServeCall = Callable[[str, bytes], Awaitable[bytes]]
 ServeStream = Callable[[str, bytes], AsyncIterator[bytes]]
 
 WINDOW_CHUNKS: Final = 16
+"""Chunks in flight in one stream between nodes."""
 SERVED_MAX: Final = 32_768
 """The maximum concurrent incoming calls and streams, beyond which they get `Overloaded`.
 

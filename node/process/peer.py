@@ -80,6 +80,7 @@ STEP_DOWN_S: Final = 3.0
 REPORTS_S: Final = 3.0
 """The time limit at shutdown for the leader to acknowledge this node's last outcomes."""
 GOSSIP_LEAVE_S: Final = 1.0
+"""Timeout for announcing a shutdown over gossip."""
 ABORT_S: Final = 0.2
 """The time that running requests get when the node exits without a graceful stop."""
 FIRST_TOKEN_S: Final = 3600.0

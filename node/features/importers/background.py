@@ -22,6 +22,7 @@ from node.helper_process import (
 from node.job_limit import JobLimit
 
 processes_max: Final = 2
+"""Concurrent imports per node."""
 imports_max: Final = 8
 """The maximum number of running and queued imports. Further requests are rejected."""
 imports_of_caller_max: Final = 4

@@ -15,6 +15,7 @@ from node.language.runtime.input_digest import EdgeInputUsage
 
 rule_s_max: Final = 10.0
 other_versions_max: Final = 10
+"""Other versions of a workflow whose history is used for identical steps."""
 other_versions_bytes_max: Final = 2**20
 """The maximum total size of the other versions' definitions that are sent with a query."""
 

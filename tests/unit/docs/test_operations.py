@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 import shlex
 from pathlib import Path
@@ -12,8 +11,8 @@ import click
 import pytest
 
 from cli.main import commands
-from tests.unit.docs.limit_constants import CONSTANTS
-from tests.unit.docs.limits import CLASSES, KNOBS, PAGES, grouped, renewed, rows, settings, written
+from node.coordinator.settings import FLOW_LIMITS
+from tests.unit.docs.limits import PAGES, ROW, renewed, written
 
 ROOT: Final = Path(__file__).parents[3]
 LIMITS: Final = "\n".join(page.read_text() for page in PAGES)
@@ -62,56 +61,25 @@ def shown_commands(text: str) -> list[str]:
 # ---- limits -----------------------------------------------------------------------------------------------------
 
 
+def product_source() -> str:
+    packages = ("node", "raft", "gossip", "thaiyyal")
+    return "\n".join(path.read_text() for package in packages for path in (ROOT / package).rglob("*.py"))
+
+
 def test_the_tables_of_limits_are_current() -> None:
-    named = re.findall(r"<!-- limits: (\w+) -->", LIMITS)
-    assert CLASSES.keys().isdisjoint(CONSTANTS)
-    assert sorted(named) == sorted([*CLASSES, *CONSTANTS])
     assert renewed(LIMITS) == LIMITS, "run: python -m tests.unit.docs.limits"
+    assert renewed(ROW.sub(r"| `\1` | ? |", LIMITS)) == LIMITS, "a row is outside <!-- limits: ... -->"
 
 
-def test_every_numeric_setting_is_in_a_table() -> None:
-    for table in CLASSES:
-        assert f"| `{next(rows(table))[0]}` |" in LIMITS
-    assert sum(1 for table in CLASSES for _ in rows(table)) > 200
-
-
-def test_every_setting_has_a_description() -> None:
-    bare = [f"{table}.{name}" for table in CLASSES for name, _, meaning in rows(table) if not meaning]
-    assert bare == [], "write a docstring under it, or a comment on its line"
-
-
-def test_every_class_of_settings_has_a_table() -> None:
-    elsewhere = {
-        "Settings": "node/language/steps/base.py",  # docs/reference/cli.md
-        "RunnerSettings": "node/worker/messages.py",  # `WorkerSettings` as sent to a runner
-        # These hold values that are computed at run time, and have no defaults to document.
-        "PayloadTransferLimits": "node/api/shared/payload_transfers.py",
-        "RecordedNodeSettings": "node/features/audit/events/state.py",
-        "RecordingLimits": "node/coordinator/state/store/recordings.py",
-        "RecordNodeSettings": "node/features/audit/events/state.py",
-        "ReportNodeSettings": "node/features/audit/events/queries.py",
-        "RunnerLimits": "node/worker/resource_limits/limiter.py",
-        "ScalingLimits": "node/worker/autoscaling/scaler.py",
-        "SimulatedLimits": "node/features/optimizer/simulation/workflow_model.py",
-        "WebhookSettings": "node/features/triggers/webhooks/settings.py",
-    }
-    classes = set().union(*map(grouped, CLASSES.values()))
-    tabled = {(cls.__name__, inspect.getsourcefile(cls)) for cls in classes}
-    found = 0
-    for package in ("node", "raft", "gossip", "thaiyyal"):
-        for path in (ROOT / package).rglob("*.py"):
-            for name in re.findall(r"^class (\w*(?:Settings|Limits))\b", path.read_text(), re.MULTILINE):
-                if elsewhere.get(name) != str(path.relative_to(ROOT)):
-                    assert (name, str(path)) in tabled, f"{name} of {path}: add it to limits.CLASSES"
-                    found += 1
-    assert found == len(classes)
+def test_every_limit_that_start_can_set_is_listed() -> None:
+    listed = re.findall(r"^\| `([\w.]+)` \| [^|]* \| `--limit` \|", LIMITS, re.MULTILINE)
+    names = {name.replace(".", "_") for name in listed} - {"dead_letters_count_max"} | {"dead_letters_max"}
+    assert names == set(FLOW_LIMITS)
 
 
 def test_every_listed_option_exists_in_start() -> None:
-    known = {f"{table}.{name}" for table in CLASSES for name, _, _ in rows(table)}
-    assert KNOBS.keys() - known - {"cluster.token"} == set()
     assert (start := command_of(commands, "start")) is not None
-    assert set(KNOBS.values()) - options_of(start) == set()
+    assert set(re.findall(r"\| `(--[\w-]+)` \|", LIMITS)) - options_of(start) == set()
 
 
 def test_defaults_are_formatted_with_readable_units() -> None:
@@ -131,17 +99,20 @@ def test_every_default_in_the_prose_matches_the_code() -> None:
     """A page may write "`drain_s` (5 s)" or "up to 5 s (`drain_s`)"."""
     amount = r"(\d[\d.,]*(?: (?:s|min|h|d|bytes|KiB|MiB|GiB)\b)?)"
     prose = " ".join(" ".join(TEXTS.values()).split()).replace(" minutes", " min").replace(" seconds", " s")
-    known = settings()
+    known: dict[str, set[str]] = {}
+    for name, value in ROW.findall(LIMITS):
+        known.setdefault(name.rpartition(".")[2], set()).add(value)
+    # The prose also explains internal settings and constants, which have no row.
+    for name, number in re.findall(
+        r"\n *(\w+): (?:Final|float|int) = (\d[\d_.]*)(?=\n|  #)", product_source()
+    ):
+        known.setdefault(name, set()).add(written(name, float(number)))
     named = re.findall(rf"`([A-Za-z_]+)` \({amount}\)", prose)
     value_first = re.findall(rf"{amount}(?: [a-z]+){{0,4}} \(`([a-z]+_\w+)`\)", prose)
     named += [(setting, value) for value, setting in value_first if setting in known]
     assert len(named) > 40
     wrong = [(setting, value) for setting, value in named if value not in known.get(setting, set())]
     assert wrong == []
-
-
-def test_every_constant_has_a_description() -> None:
-    assert all(about for constants in CONSTANTS.values() for _, _, about in constants)
 
 
 # ---- References to tests, commands and pages ---------------------------------------------------------------

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from node.coordinator.state.executions.execution import Execution
 
 usual_workflows_max: Final = 1000
+"""Workflow versions whose typical durations the leader caches."""
 usual_bytes_max: Final = 8 * 1024 * 1024
 """Limits on the number of cached workflow versions and their encoded size. The least recently used are evicted."""
 usual_wanted_max: Final = 100

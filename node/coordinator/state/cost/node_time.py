@@ -25,6 +25,7 @@ from node.coordinator.state.tables import Rows, SingleRowTable, Table
 from node.language.policies.resources import KIND_LABEL, NODES, SLOTS
 
 COUNT_EVERY_S: Final = 300.0
+"""Interval at which node uptime is recorded."""
 SPAN_S_MAX: Final = 360.0
 """The longest interval that is counted. The cluster is assumed to have been down for the rest of a longer one.
 

@@ -42,6 +42,7 @@ from node.job_limit import JobLimit
 log = logging.getLogger(__name__)
 
 processes_max: Final = 2
+"""Processes per node that evaluate expressions for the editor."""
 jobs_max: Final = 64
 """The limit on running and queued jobs. Further ones are rejected."""
 jobs_of_caller_max: Final = 32

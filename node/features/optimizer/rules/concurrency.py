@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from node.features.optimizer.simulation.comparison import WhatIfSimulation
 
 limits_looked_at_max: Final = 5
+"""Loops and concurrency limits that the `concurrency` rule examines."""
 
 _DEFAULT_MAX_CONCURRENCY: Final = 10
 """The concurrency of a loop that does not set one."""

@@ -20,6 +20,7 @@ from node.language.definition import ALWAYS_PORT
 from node.language.v2.plan import ERROR_PORT
 
 lanes_max: Final = 8
+"""Parallel branches that one `order` suggestion creates."""
 
 Lanes = Sequence[Sequence[str]]
 

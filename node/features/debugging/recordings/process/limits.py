@@ -21,6 +21,7 @@ timelines_s_max: Final = 120.0
 memory_bytes_max: Final = 2 * 1024**3
 """The address space of a process. It fits the largest decoded recording with its checkpoints."""
 timelines_max: Final = 16
+"""Recomputed executions cached per process; the least recently used is evicted."""
 timeline_bytes_max: Final = 64 * 1024 * 1024
 """The total source size of a process's cached timelines. The most recent one is retained at any size."""
 fetched_bytes_max: Final = 256 * 1024 * 1024
