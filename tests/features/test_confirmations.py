@@ -39,6 +39,7 @@ TESTED_IN = {
     "executions skip": "features/dead_letters/test_consent.py",
     "privacy classes set": "features/privacy/erasure/test_node.py",
     "privacy erase": "features/privacy/erasure/test_node.py",
+    "privacy erasures expedite": "features/privacy/erasure/test_node.py",
     "privacy reclassify": "features/privacy/classification/test_reencryption.py",
     "schedules backfills create": "features/triggers",
     "schedules run": "features/dead_letters/test_consent.py",

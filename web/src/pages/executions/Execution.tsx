@@ -41,7 +41,6 @@ import { callsSoFar, lineMarks, withCalls } from "./calls/callStates"
 import { useCalls } from "./calls/useCalls"
 import { Variables } from "./calls/Variables"
 import { CleanupStatus, raceWinner } from "./Cleanup"
-import { Compare } from "./compare/Compare"
 import { History } from "./History"
 import { Logs } from "./Logs"
 import type { LineageQuery } from "./time-travel/types"
@@ -51,12 +50,20 @@ import { useStateAtEvent } from "./time-travel/useStateAtEvent"
 import { usePosition } from "./time-travel/usePosition"
 import { useLineageQuery } from "./time-travel/useLineageQuery"
 import { ExecutionValues } from "./time-travel/ExecutionValues"
-import { describeIterations, summarizeByStep, criticalPath, isAtBreakpoint, replay, withReportedStatus } from "./replay"
+import {
+  describeIterations,
+  summarizeByStep,
+  criticalPath,
+  isAtBreakpoint,
+  replay,
+  withReportedStatus,
+} from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { DIAGNOSIS_POLL_MS, Diagnosis } from "./Diagnosis"
 
+const Compare = lazy(() => import("./compare/Compare"))
 const ForkDialog = lazy(() => import("./ForkDialog"))
 const Lineage = lazy(() => import("./time-travel/Lineage"))
 
@@ -503,12 +510,14 @@ export function ExecutionPage({ id }: { id: string }) {
                 </div>
               )}
               {tab === "compare" && (
-                <Compare
-                  execution={execution}
-                  events={events}
-                  other={query.get("with") ?? ""}
-                  onOther={(other) => updateQueryParams({ with: other })}
-                />
+                <Suspense>
+                  <Compare
+                    execution={execution}
+                    events={events}
+                    other={query.get("with") ?? ""}
+                    onOther={(other) => updateQueryParams({ with: other })}
+                  />
+                </Suspense>
               )}
             </div>
           </div>

@@ -29,7 +29,7 @@ interface CompareProps {
   onOther: (id: string) => void
 }
 
-export function Compare({ execution, events, other, onOther }: CompareProps) {
+export default function Compare({ execution, events, other, onOther }: CompareProps) {
   const { data } = useQuery<{ executions: ExecutionSummary[] }>(
     `/v1/executions?limit=20${execution.workflow_id ? `&workflow=${encodeURIComponent(execution.workflow_id)}` : ""}`,
   )
