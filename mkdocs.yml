@@ -309,7 +309,10 @@ nav: # An entry without a title uses the first heading of its page.
       - reference/changelog.md
   - Internals:
       - internals/architecture.md
+      - internals/adding-features.md
       - internals/extension-points.md
+      - internals/refactoring.md
+      - internals/testing.md
       - internals/raft.md
       - internals/gossip.md
       - internals/verification.md

@@ -62,10 +62,9 @@ def run(tree: Path, *arguments: str) -> str:
 
 
 def add_the_documented_extension(tree: Path) -> None:
-    """Follow the section "Extend the core" of CONTRIBUTING.md."""
-    [(path, code)] = re.findall(
-        r'```python title="(.*?extension.py)"\n(.*?)```', (ROOT / "CONTRIBUTING.md").read_text(), re.S
-    )
+    """Follow the section "Extend the core" of the page on adding features."""
+    page = (ROOT / "docs/internals/adding-features.md").read_text()
+    [(path, code)] = re.findall(r'```python title="(.*?extension.py)"\n(.*?)```', page, re.S)
     (tree / path).write_text(code)
     listing = tree / "node/features/__init__.py"
     text = listing.read_text()

@@ -72,6 +72,6 @@ def overrun(cpu_s: Mapping[str, float], *, budget_s: float, before: Mapping[str,
                 f"    {file}: from {before.get(file, 0):.1f} to {cpu_s[file]:.1f} s"
                 for file in grown[:FILES_NAMED_MAX]
             ),
-            "  Make their tests cheaper, or move slow tests to a shard (see CONTRIBUTING.md).",
+            "  Make their tests cheaper, or move slow tests to a shard (see docs/internals/testing.md).",
         ]
     )
