@@ -162,6 +162,7 @@ GIVE_VALUES = STARTS | {
     "signalExecution": lambda s: s.asks() | {"body": {"payload": {"approved": True, "comment": ANN}}},
     "getQuestion": lambda s: s.asking,
     "listDecisions": lambda s: s.asking,
+    "listApprovals": lambda s: s.asks_after("signals/approval:ask", payload={"approved": True}),
     "handOnQuestion": lambda s: s.asks() | {"body": {"to": "bob", "text": ANN}},
     "askBack": lambda s: s.asks() | {"body": {"text": ANN}},
     "replyToQuestion": lambda s: (
