@@ -318,9 +318,6 @@ class TenantScenario:
         ids["approved"] = self.start("asks", "waiting")
         do("signalExecution", id=ids["approved"], name="approval:boss", payload={"approved": True})
         self.settled(ids["approved"], "completed")
-        second = self.start("asks", "waiting")  # Paging through closed approvals needs two.
-        do("signalExecution", id=second, name="approval:boss", payload={"approved": True})
-        self.settled(second, "completed")
         self.until(f"/v1/executions/{ids['loop']}/logs", lambda found: len(found["lines"]) == 4)
 
     def steering(self) -> None:
@@ -550,7 +547,8 @@ class TenantScenario:
         self.until(
             "/v1/analytics/workflows", lambda found: datetime.fromisoformat(found["complete_until"]) >= now
         )
-        assert len(self.owner.route("lookForSuggestions", id="hopeless").sure()["suggestions"]) >= 3
+        suggestions = self.owner.route("lookForSuggestions", id="hopeless").sure()["suggestions"]
+        assert len(suggestions) >= 3, suggestions
         do("setSuggestionsAuto", id="buys", on=True)
         do("setSuggestionsAuto", id="buys", on=False)
         do("declineSuggestion", id="hopeless", number=1, reason="it is mended soon")

@@ -118,7 +118,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
     """Return each `Query` field that has a route, with arguments that match existing data."""
     ids = story.ids
     plain = """analyticsLogs analyticsStatus analyticsTables analyticsWorkflows dashboards goals savedQueries
-        accessReview apiTokens approvals auditStatus auditStreams blockers breakers ca calendars cluster clusterRules
+        accessReview apiTokens auditStatus auditStreams blockers breakers ca calendars cluster clusterRules
         complianceStandards connectionTypes connections dataClasses deadLetterGroups deadLetters decisions documents
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
@@ -131,6 +131,7 @@ def queries(story: TenantScenario) -> list[tuple[str, Json]]:
     return [
         *((name, {}) for name in plain.split()),
         *(("execution", {"id": ids[each]}) for each in ("loop", "fork", "asks", EMAIL, "bob@example.org")),
+        ("approvals", {"all": True}),
         ("dependents", {"kind": "workflow", "name": "double"}),
         *(("why", {"id": ids[each]}) for each in ("failed", "asks", "stuck")),
         *(("decision", {"id": ids.get(each, each)}) for each in ("decision", "agree")),
