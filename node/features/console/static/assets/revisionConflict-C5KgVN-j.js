@@ -1,0 +1,1 @@
+var e=({message:e})=>/has revision \d/.test(e);export{e as t};
