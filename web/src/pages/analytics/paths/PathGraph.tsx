@@ -4,7 +4,7 @@ import { useMemo } from "react"
 import type { Definition } from "../../../api"
 import { count } from "../../../format"
 import { Canvas } from "../../../graph/Canvas"
-import { singleRowLayout, positionsOf } from "../../../graph/layout"
+import { singleRowLayout, positionsFitting } from "../../../graph/layout"
 import type { StepData } from "../../../graph/StepNode"
 import { secondsText, shareText } from "../format"
 import type { DirectlyFollows, PathsResponse, PathVariant } from "../types"
@@ -15,6 +15,8 @@ const EDGE_WIDTH_COUNT = 5
 const HEAT_MAX = 4
 const X_SCALE = 1.14 // leaves space for the edge labels
 const Y_SCALE = 1.3 // leaves space between rows for edges that pass between two steps
+/** The space for the graph in a window of 1280 by 800 pixels, before `X_SCALE`. */
+const AREA = { width: 950 / X_SCALE, height: 280 }
 /** The number of most frequent edges to draw. More would make the graph unreadable. */
 export const FOLLOWS_MAX = 40
 
@@ -26,7 +28,11 @@ interface GraphProps {
 const edgeWidthClass = (taken: number, most: number) =>
   taken ? `traffic-${Math.ceil(Math.min(1, taken / most) * EDGE_WIDTH_COUNT)}` : "traffic-0"
 
-function scalePositions(definition: Definition, positions = positionsOf(definition), spread = 1): Definition {
+function scalePositions(
+  definition: Definition,
+  positions = positionsFitting(definition, AREA),
+  spread = 1,
+): Definition {
   const nodes = definition.nodes?.map((node) => {
     const { x, y } = positions.get(node.id)!
     return { ...node, position: { x: x * X_SCALE, y: y * spread } }
