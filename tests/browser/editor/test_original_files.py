@@ -34,6 +34,8 @@ NEW = "renderer"
 """The type of the added step, which passes its input through."""
 SERVER = "recorded.invalid"
 """Replaces the placeholder of a recording's server, which the editor would take for a template."""
+AMBIGUOUS = {"ui/example-4+served", "ui/example-10+served"}
+"""The examples that could be meant for either language version, and so must state theirs."""
 
 
 def last_of(case: Case) -> str:
@@ -108,6 +110,8 @@ def test_an_example_with_an_added_step_is_otherwise_unchanged_and_gives_its_reco
         for number, example in enumerate(load_family("examples")[part::PARTS]):
             text = fill_in(json.dumps(example.workflow), f"http://{SERVER}")
             case = replace(example, workflow=json.loads(text))
+            if case.id in AMBIGUOUS:
+                case = replace(case, workflow=case.workflow | {"language": 1})
             saved = add_step_and_save(editor, studio, case, f"original-{part}-{number}")
             check_preserved(case, saved)
             assert not beside.submit(asyncio.run, differences(case, saved)).result(), case.id
