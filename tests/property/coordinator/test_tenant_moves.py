@@ -152,7 +152,11 @@ def outcomes(log: CombinedLog):
         id: (x.status, x.gate, x.outputs, open_attempts(x), [(entry.kind, entry.at) for entry in x.journal])
         for id, x in (log.ended | dict(log.state.executions.items())).items()
     }
-    return without_scrubs(rows_of(log.state, TENANT)) | {"executions": executions, "dead_letters": None}
+    rows = without_scrubs(rows_of(log.state, TENANT))
+    # The number of an idempotency key only orders the keys of its owner.
+    keys = sorted(rows.get("dedupe", ()), key=lambda each: (each[0][0], each[1].number))
+    dedupe = [(key, replace(row, number=0)) for key, row in keys]
+    return rows | {"executions": executions, "dead_letters": None, "dedupe": dedupe}
 
 
 @pytest.mark.slow
