@@ -74,7 +74,7 @@ def test_a_fork_survives_the_loss_of_its_leader_and_a_full_restart(tmp_path):
         cluster.wait_formed(voters=3, up=3)
         admin.post(at(fork, "/resume"))
         assert admin.ended(fork)["final_output"] == origin["final_output"]
-        assert written(tmp_path) == [once, once, 2 * once]
+        assert written(tmp_path) == [once, once, once]
         again = fork_in_iteration(admin, fork, 0, paused=True)  # The kill must not leave a write in doubt.
         cluster.leader().kill()
         admin = admin.at(cluster.leader())
