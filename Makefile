@@ -4,13 +4,13 @@
 SHELL := /bin/bash
 # Prefer the first optimized Python build on the PATH. The search runs once, and only when PYTHON is needed.
 PYTHON ?= $(eval PYTHON := $$(shell for p in $$$$(type -ap python3.15 python3); do \
-	$$$$p -I node/interpreter.py 2>/dev/null; done | sort -s -n -k 1,1 | head -n 1 | cut -d " " -f 2-))$(PYTHON)
+	$$$$p -I node/system/interpreter.py 2>/dev/null; done | sort -s -n -k 1,1 | head -n 1 | cut -d " " -f 2-))$(PYTHON)
 VENV ?= .venv
 BIN := $(VENV)/bin
 PIP_INSTALL := $(BIN)/pip install --disable-pip-version-check -q -c requirements.lock
 RUN_STAMP := $(VENV)/.ready-to-run
 TEST_STAMP := $(VENV)/.ready-to-test
-CHECK_VENV = [ -n "$$($(BIN)/python -I node/interpreter.py 2>/dev/null)" ] || { echo "Thaiyyal Node needs Python 3.15 or newer, \
+CHECK_VENV = [ -n "$$($(BIN)/python -I node/system/interpreter.py 2>/dev/null)" ] || { echo "Thaiyyal Node needs Python 3.15 or newer, \
 	but $(VENV) has $$($(BIN)/python --version 2>&1). Remove it with 'rm -r $(VENV)', and run make again."; exit 1; }
 
 .PHONY: help run test check format unit soak bench dist packages docs clean

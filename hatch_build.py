@@ -26,8 +26,8 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is a bui
         if sys.version_info < (3, 15):  # noqa: UP036 - pip checks `requires-python` only after the build
             sys.exit(f"Thaiyyal Node needs Python 3.15 or newer, but this is {sys.version.split()[0]}.")
         self._directory = tempfile.TemporaryDirectory()
-        build = runpy.run_path(str(Path(self.root, "node", "build.py")))
-        made = {f"node/{build['BUILD_FILE']}": build["ask_git"](Path(self.root))}
+        build = runpy.run_path(str(Path(self.root, "node", "system", "build.py")))
+        made = {f"node/system/{build['BUILD_FILE']}": build["ask_git"](Path(self.root))}
         if Path(self.root, "web").exists():
             console = runpy.run_path(
                 str(Path(self.root, "node", "features", "cluster", "status", "console_packages.py"))

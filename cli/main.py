@@ -17,8 +17,8 @@ from cli.common import exits
 from cli.project.layout import find_project
 from cli.ui.encoding_fallback import install_encoding_fallback
 from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
-from node.interpreter import single_file
-from node.startup import import_aiohttp_without_ca_bundle, permanent_objects
+from node.system.interpreter import single_file
+from node.system.startup import import_aiohttp_without_ca_bundle, permanent_objects
 
 EPILOG: Final = f"""{exits.TEXT}
 

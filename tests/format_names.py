@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import Any, get_args, get_origin
 
-from node.pages import Page
+from node.schema.pages import Page
 
 _RENAMED = json.loads((Path(__file__).parent / "data" / "format_names.json").read_text())
 

@@ -138,8 +138,8 @@ from node.features.workflows.releases.state import LabelCommand
 from node.features.workflows.releases.table import ReleaseCounts
 from node.identity import join_messages
 from node.language import messages as workflow
-from node.pages import Page
 from node.peers import hello, rpc_messages
+from node.schema.pages import Page
 from node.values import key_row_format
 from node.worker import task_protocol
 from raft import messages as raft

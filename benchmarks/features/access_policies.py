@@ -36,9 +36,9 @@ from benchmarks.harness.workloads import (
     start_body,
     waiting,
 )
+from node.authorization.caller import Caller
 from node.authorization.evaluator import PolicyEvaluator, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.features import schema

@@ -24,8 +24,8 @@ from typing import Any, Final
 import msgspec
 
 from benchmarks.harness.report import machine, print_table, write_json
-from node.analytics_query import AnalyticsQuery
-from node.failure import deserialize_error
+from node.api.shared.analytics_query import AnalyticsQuery
+from node.errors.serialization import deserialize_error
 from node.features.analytics.insights.analytics_queries import (
     CompareScopes,
     FindAnomalies,

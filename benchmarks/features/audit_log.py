@@ -29,7 +29,7 @@ from typing import Any, Final
 import uvloop
 
 from benchmarks.harness.report import machine, print_table
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.settings import AUDIT_SEGMENT_RECORDS_MAX

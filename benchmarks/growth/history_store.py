@@ -9,13 +9,13 @@ from types import SimpleNamespace
 from typing import Any, Final, cast
 
 from benchmarks.growth.coordinator import CpuTimer, Figures
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
+from node.authorization.tenants import key_of
 from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.store.flush import FinishedRow, FlushJob
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryReader, HistoryStore
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
 from node.coordinator.state.tables import encode
-from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done
 
 _PER_FLUSH: Final = 1_000

@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.history import source_of
-from node.build import ask_git
-from node.interpreter import interpreter_facts
+from node.system.build import ask_git
+from node.system.interpreter import interpreter_facts
 
 VARIABLE: Final = "THAIYYAL_BENCH_FILE"
 ROOT: Final = Path(__file__).resolve().parents[2]

@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 if "start" in sys.orig_argv and "THAIYYAL_BENCH_TURNS" in os.environ:
-    from node.event_loop import EventLoop
+    from node.system.event_loop import EventLoop
 
     _file = Path(os.environ["THAIYYAL_BENCH_TURNS"])
     _make = EventLoop.__init__

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from cli.doctor.findings import HealthFinding
 from cli.partitions.output import voters_text
 from cli.ui.output import abbreviate_list, one_line
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.cluster import Cluster
 from thaiyyal.api.partitions import ClusterPartition
 from thaiyyal.client import ApiError, Client

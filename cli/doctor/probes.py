@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.addresses import parse_address
+from node.system.addresses import parse_address
 from thaiyyal.api.cluster import Member
 
 _syncs: Final = 20

@@ -16,7 +16,7 @@ from cli.regions.output import (
     verdict_line,
 )
 from cli.ui.output import abbreviate_list, age_text, one_line
-from node.sites import MAY_BE_CUT_OFF
+from node.identity.sites import MAY_BE_CUT_OFF
 from thaiyyal.api.cluster import Member
 from thaiyyal.api.regions import Region, RegionsOverview
 from thaiyyal.client import ApiError, Client

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from cli.project.layout import PROJECT_FILE, Project
-from node.coordinator.interface.resources import HTTP
+from node.coordinator.state.resources.connections import HTTP
 from node.errors import RequestInvalid
 from node.language.errors import StepFailed
 from node.language.packages.descriptions import Schema

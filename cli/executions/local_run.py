@@ -31,12 +31,12 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.inprocess import InProcessEngine
 from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.state.executions.duration import duration_s
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
-from node.execution_duration import duration_s
 from node.features import schema
 from node.features.integrations.sources import bundled
 from node.language import codec

@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from cli.executions.local_access import LocalAccess, missing_secret_message, needs_node_message
-from node.coordinator.interface.resources import HTTP
+from node.coordinator.state.resources.connections import HTTP
 from node.errors import ThaiyyalError
 from node.features.integrations.sources import bundled
 from node.language.definition import Definition

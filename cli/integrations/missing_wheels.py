@@ -19,13 +19,13 @@ from packaging.version import Version
 from cli.common import exits
 from cli.integrations.project_wheels import IndexOptions, wheels_of
 from cli.integrations.uv_project import UvProject, read_project
-from node.coordinator.interface.resources import Wheel
-from node.disk import sha256_of
+from node.coordinator.state.resources.packages import Wheel
 from node.errors import RequestInvalid
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
 from node.features.integrations.sources.errors import SourceUnusable
+from node.system.disk import sha256_of
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
 

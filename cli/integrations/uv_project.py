@@ -20,11 +20,11 @@ from urllib.parse import unquote, urlsplit
 from packaging.utils import canonicalize_name
 
 from cli.integrations.other_tools import as_uv_settings
-from node.disk import sha256_of
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 from node.features.integrations.sources.errors import SourceUnusable
 from node.features.integrations.sources.uv_command import without_credentials
 from node.language.loading.source import SourceInvalid, decode_text
+from node.system.disk import sha256_of
 
 Table = dict[str, Any]
 

@@ -26,7 +26,6 @@ from cli.triggers.calendar_builder import make_calendar
 from cli.workflows.definition_files import form_of
 from cli.workflows.findings import describe_problem
 from cli.workflows.folder_files import WorkflowFolder, read_folder
-from node import clocks
 from node.api.requests.bodies import encode_raw_json, reader_of
 from node.authorization.policies import AccessPolicy, PoliciesInvalid, parse_policies
 from node.errors import ThaiyyalError
@@ -45,6 +44,7 @@ from node.features.triggers.webhooks.definition import WebhookBody, to_schedule,
 from node.features.triggers.webhooks.settings import with_default_secret
 from node.language.loading.source import WorkflowSource
 from node.language.v2.expressions.scope import ExpressionError
+from node.system import clocks
 
 RULES_FILE: Final = "access.cedar"
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}")

@@ -27,15 +27,14 @@ from cli.workflows.folder_plan import (
     ResourceItem,
     WorkflowValidator,
 )
-from node.coordinator.interface.resources import KINDS
 from node.coordinator.payload_validation import CheckReport, check_payload
-from node.coordinator.state.resources.packages import Kind
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.resources.packages import KINDS, Kind
 from node.features.integrations.sources import bundled
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription, shared_names
 from node.language.packages.pins import custom_step_types_in, versions_of
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
+from node.schema.feature_levels import LEVEL_0_24
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
 

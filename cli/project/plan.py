@@ -27,10 +27,9 @@ from cli.workflows.folder_plan import (
     SyncPlan,
     plan_valid_workflows,
 )
-from node import clocks
 from node.authorization.policies import describe_lost_protection, load_policies
 from node.authorization.step_schema import walk_policy_json
-from node.coordinator.interface.resources import HTTP, StoredConnection, secret_reference
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, secret_reference
 from node.errors import RequestInvalid
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import is_secret_field, merge_fields
@@ -46,6 +45,7 @@ from node.language.inputs import declared_inputs_of
 from node.language.packages.schema_validation import validate_against_schema
 from node.language.versions.difference import Tree
 from node.language.versions.layout import as_json
+from node.system import clocks
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.api.integrations.connections import StoredConnection as ExistingConnection
 from thaiyyal.api.triggers.schedules import Schedule

@@ -32,8 +32,8 @@ from cli.project.layout import Project, source_files
 from cli.project.project_sources import project_sources, workflow_modules
 from cli.project.python_files import SourceFiles, StepsInvalid, module_name
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
-from node.helper_process import INHERITED_VARIABLES
 from node.language.packages.descriptions import PackageDescription
+from node.supervision.helper_process import INHERITED_VARIABLES
 from thaiyyal.api.integrations.packages import Package
 from thaiyyal.client import ApiError, Client
 

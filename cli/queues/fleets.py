@@ -16,8 +16,8 @@ from typing import Final
 
 from cli.queues.autoscaler import log_action
 from cli.server.processes import START_NODE, log_tail, node_environment, parent_death_hook
-from node.addresses import format_address, is_loopback, loopback_towards, parse_address
 from node.language.policies.resources import KIND_LABEL
+from node.system.addresses import format_address, is_loopback, loopback_towards, parse_address
 from thaiyyal._backoff import Backoff
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client, ClientError

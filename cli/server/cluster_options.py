@@ -17,9 +17,9 @@ import click
 
 from cli.common import exits
 from cli.common.options import option_group
-from node.addresses import format_address, is_loopback, is_wildcard, loopback_towards, parse_address
+from node.identity.sites import Site, site_of
 from node.language.request_times import duration_s
-from node.sites import Site, site_of
+from node.system.addresses import format_address, is_loopback, is_wildcard, loopback_towards, parse_address
 
 CLUSTER_PORT: Final = 7411
 # The longest name that gossip can carry; see gossip/meta.py.

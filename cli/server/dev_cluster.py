@@ -37,9 +37,9 @@ from cli.server.settings import hide_password
 from cli.ui.hints import with_node
 from cli.ui.output import err_console, note, out_console, plain_table
 from cli.ui.wait_notices import waiting_for
-from node.addresses import format_address, is_wildcard, port_is_free
-from node.site_file import load_site
-from node.sites import NO_SITE, Site
+from node.identity.site_file import load_site
+from node.identity.sites import NO_SITE, Site
+from node.system.addresses import format_address, is_wildcard, port_is_free
 from raft.files import DataDirectoryLocked, DirectoryLock
 from thaiyyal.api.cluster import Cluster, Member
 from thaiyyal.client import ApiError, Client, ClientError

@@ -11,7 +11,7 @@ import click
 from cli.common import exits
 from cli.common.options import option_group
 from cli.server.settings import precedence
-from node.sites import Site
+from node.identity.sites import Site
 
 WORKER_OPTIONS: Final = (
     *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
@@ -60,7 +60,7 @@ def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
     This removes the region options from `options`, and changes the role `witness` to `voter`, which is how the cluster
     sees it. Raises `click.UsageError` or `exits.Stop`.
     """
-    from node.site_file import SiteDamaged, SiteRefused, load_site, resolve_site
+    from node.identity.site_file import SiteDamaged, SiteRefused, load_site, resolve_site
 
     explicit = _explicit_options()
     requested = Site(options.pop("region"), options["role"] == "witness", options.pop("home"))

@@ -21,9 +21,9 @@ from cli.server.region_options import site_options, site_settings
 from cli.server.sandbox_options import sandbox_options
 from cli.server.settings import ConfiguredCommand, config_option, precedence
 from cli.ui.hints import program_name
-from node.addresses import parse_address
-from node.interpreter import single_file
 from node.language.request_times import duration_s
+from node.system.addresses import parse_address
+from node.system.interpreter import single_file
 
 if TYPE_CHECKING:
     from node.process.settings import NodeSettings

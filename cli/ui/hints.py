@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from cli.aliases import OPTION_ALIASES
-from node.interpreter import single_file
+from node.system.interpreter import single_file
 
 ARGUMENTS_KEY: Final = "cli.ui.hints.typed"
 """The click context key for the arguments of the current command."""

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from cli.workflows.folder_files import WorkflowFile
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.language.versions.layout import as_json
 from node.values.key_collisions import (
     CONCURRENCY,

@@ -61,10 +61,10 @@ from cli.workflows.folder_plan import (
     describe_missing_secret,
     make_plan,
 )
-from node.feature_levels import LABELS_LEVEL
 from node.language.versions.difference import Tree, change_to_json
 from node.language.versions.layout import as_json as json_of
 from node.language.versions.layout import format_json_like
+from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal._transport.paging import iterate_pages
 from thaiyyal.client import ApiError, Client, Workflow
 

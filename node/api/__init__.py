@@ -8,7 +8,7 @@ Start with `server.py`.
     route_spec.py      `RouteSpec`: how a route is documented, authorized and audited
     router.py          `Route`, path matching, and the 404 and 405 errors
     signatures.py      the body, query parameters and response type that a handler declares
-    annotations.py     reading of the type annotations in node/json_fields.py
+    annotations.py     reading of the type annotations in node/schema/json_fields.py
     dependencies.py    the node's services, which handlers access as `call.node`
     connections.py     connection limits and malformed HTTP
     tls.py             server and client certificates

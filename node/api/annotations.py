@@ -1,4 +1,4 @@
-"""Reads the annotations of node/json_fields.py, for the modules that derive schemas, JSON and parsers from them."""
+"""Reads the annotations of node/schema/json_fields.py, for the modules that derive schemas, JSON and parsers from them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from typing import (
 
 from msgspec import Struct, UnsetType
 
-from node.json_fields import After, Convert, JsonName, Rule
+from node.schema.json_fields import After, Convert, JsonName, Rule
 
 
 class JsonField(NamedTuple):

@@ -20,9 +20,9 @@ from node.api.requests.consistency import STRONG_ONLY
 from node.api.requests.request import ApiRequest
 from node.api.responses.problems import ApiError, invalid_query
 from node.api.router import STRONG_QUERY, Route
+from node.authorization.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, set_caller
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
-from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, set_caller
 from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import (

@@ -18,8 +18,8 @@ from node.api.dependencies import ApiDependencies
 from node.api.residency import DirectoryGate, outside_region_error
 from node.api.route_spec import RouteSpec
 from node.api.tenant_locator import PARTITION_WAIT_S, TenantLocator
+from node.authorization.caller import ANY_EPOCH, NAMED_TENANT, Caller
 from node.authorization.permissions import Permission
-from node.caller import ANY_EPOCH, NAMED_TENANT, Caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.partitions.local import LocalPartitions
 from node.errors import NotFound, Unavailable

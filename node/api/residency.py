@@ -11,13 +11,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.api.route_spec import RouteSpec
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import DEFAULT_PARTITION, Partition
 from node.cluster.partitions.local import LocalPartitions
 from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
 from node.errors import OutsideRegion, Unavailable
-from node.sites import site_of
+from node.identity.sites import site_of
 
 _REGION_URLS_MAX: Final = 8
 """The maximum number of URLs that a node names when it refuses a tenant of another region."""

@@ -51,8 +51,8 @@ from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, Strea
 from node.api.router import Route, Router
 from node.api.shared.key_addresses import KeyAddressedParameters
 from node.api.tenant_follower import Pursuit, TenantFollower
+from node.authorization.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_caller, set_caller
 from node.authorization.permissions import Permission
-from node.caller import ANY_EPOCH, NAMED_TENANT, Caller, acting_as, current_caller, set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.coordinator.engine import Engine
@@ -65,7 +65,7 @@ from node.errors import (
     WrongPartition,
     without_frames,
 )
-from node.tcp_listener import TcpListener, listen
+from node.system.tcp_listener import TcpListener, listen
 from node.telemetry.http_spans import server_attributes
 from node.telemetry.logs import logged_partition
 from node.telemetry.trace_ids import current_trace

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.api.dependencies import ApiDependencies
 from node.api.partition_routing import PartitionRouter, PartitionServer, is_repeatable
 from node.api.tenant_locator import LOOKUP_S, PARTITION_WAIT_S
-from node.caller import ANY_EPOCH, Caller, acting_as, current_caller
+from node.authorization.caller import ANY_EPOCH, Caller, acting_as, current_caller
 from node.cluster.rpc.forwarding import continuing_in_doubt
 from node.cluster.rpc.queries import Mutation, Query, with_key
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, ForwardingEngine, StartRequest

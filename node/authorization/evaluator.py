@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller
 from node.authorization.cedar import CedarPolicySet
 from node.authorization.permissions import ROLES, Permission
 from node.authorization.policies import (
@@ -22,7 +23,6 @@ from node.authorization.policies import (
 )
 from node.authorization.signers import named_signers, references_signers
 from node.authorization.step_schema import is_step_policy, walk_policy_json
-from node.caller import Caller
 
 AuthorizationOutcome = Literal["no", "yes", "held"]
 

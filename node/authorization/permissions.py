@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 
 ROLES: Final = ("guest", "viewer", "operator", "author", "admin")
 """The roles, lowest first. A guest can log in, and otherwise do only what policies permit."""

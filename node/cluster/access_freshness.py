@@ -14,8 +14,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from node import clocks
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
 from node.cluster.rpc import wire as engine_wire
@@ -25,6 +24,7 @@ from node.cluster.rpc.leader_progress import (
     LeaderProgressRequest,
 )
 from node.errors import ThaiyyalError
+from node.system import clocks
 
 CUT_OFF_S_MAX: Final = 300.0
 """Maximum age of the access data with which a node that reaches no leader serves requests."""

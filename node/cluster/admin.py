@@ -8,8 +8,8 @@ from typing import Annotated, Literal, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.feature_levels import BASE_LEVEL
-from node.json_fields import Count, Doc, Internal, Timestamp, schema_name
+from node.schema.feature_levels import BASE_LEVEL
+from node.schema.json_fields import Count, Doc, Internal, Timestamp, schema_name
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
 """The health of a member.
@@ -39,7 +39,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     slots: int
     running: int | None  # None if there is no leader
     queues: list[str] | None  # None: every queue
-    labels: dict[str, str]  # including the reserved ones (node/sites.py)
+    labels: dict[str, str]  # including the reserved ones (node/identity/sites.py)
     joined_at: float
     lag_entries: int | None = None  # how far a voter or learner trails the leader
     rtt_ms: float | None = None  # from the leader

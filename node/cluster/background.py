@@ -31,10 +31,10 @@ from node.coordinator.state.state import State
 from node.errors import Unavailable
 from node.identity.chain_signatures import audit_id_of
 from node.identity.manager import IdentityManager
+from node.identity.sites import Site
 from node.language.steps.base import StepType
 from node.peers import Mesh, PeerRpc
-from node.sites import Site
-from node.supervisor import Supervisor
+from node.supervision.supervisor import Supervisor
 from node.worker.agent import WorkerAgent
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.hosts.manager import HostManager

@@ -61,7 +61,7 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from node.errors import ThaiyyalError
 from node.language.messages import ResourceSize
 from node.peers.settings import TrafficClass
 from node.peers.status import PeerConnectionStatus
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from raft.machine import RaftStatus
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.cluster.topology import Topology
 from node.errors import Unavailable
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from node.cluster.rpc.queries import LeaderCaller, Query
 from node.coordinator.state.resources.packages import PackageCatalog, StoredPackage, Wheel
 from node.errors import NotFound, ThaiyyalError
-from node.feature_levels import PACKAGES_LEVEL
+from node.schema.feature_levels import PACKAGES_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

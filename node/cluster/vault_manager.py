@@ -22,7 +22,7 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.vault_rows import RpcRegistrar, VaultPutRequest, VaultRows
 from node.coordinator.coordinator import Coordinator
@@ -30,7 +30,7 @@ from node.coordinator.state.audit.audit_records import CLUSTER
 from node.coordinator.state.resources.vault import UNENCRYPTED_KINDS, RowKind, VaultRow
 from node.errors import Conflict, RequestInvalid, Unavailable
 from node.identity.master_keys import ID_BYTES, KEY_ADVICE, MasterKeyInvalid, MasterKeys
-from node.json_fields import Count, JsonName, NullIfEmpty, Timestamp
+from node.schema.json_fields import Count, JsonName, NullIfEmpty, Timestamp
 from node.values import signed_links
 from node.values.encryption import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, TenantEncryptor, TenantKeys
 

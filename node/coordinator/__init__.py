@@ -5,7 +5,6 @@ Start with coordinator.py, which assembles the components of one node. engine.py
 - node/coordinator/state/: the replicated state and its stores
 - node/coordinator/run/: the transitions of an execution. Its `apply` is the only way to change the state.
 - node/coordinator/leader/: proposals, scheduling, dispatch and takeover
-- interface/: the names that features may import
 - prediction/: duration estimates
 - replica.py: the Raft state machine on every replica
 - definition_cache.py, compiler.py, payload_validation.py: turn a payload into a compiled definition, or its problems

@@ -13,7 +13,7 @@ import logging
 import math
 from typing import Final, Protocol
 
-from node import clocks
+from node.system import clocks
 
 log = logging.getLogger(__name__)
 

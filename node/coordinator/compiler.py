@@ -11,10 +11,10 @@ from functools import partial
 import msgspec
 
 from node.coordinator.definition_cache import CompiledDefinition, CompileFunction
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.remote_step_types import python_steps
 from node.coordinator.state.executions.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
-from node.feature_requirements import feature_requirements_of
 from node.language import codec
 from node.language.analysis.lint import lint_workflow
 from node.language.analysis.mistakes import find_mistakes

@@ -45,15 +45,15 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Effects
+from node.coordinator.state.executions.duration import duration_s
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.payloads import PayloadTable
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store.stores import RunBlocking, Stores
-from node.execution_duration import duration_s
-from node.feature_levels import LEVEL_0_24
 from node.identity.chain_signatures import ChainSigner
-from node.supervisor import Service
+from node.schema.feature_levels import LEVEL_0_24
+from node.supervision.supervisor import Service
 from raft.driver import LeaderReady, NodeStopped
 
 

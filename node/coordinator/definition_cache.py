@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
+from node.coordinator.feature_requirements import FeatureRequirement
 from node.coordinator.remote_step_types import PythonStep
 from node.errors import Conflict, Problem
-from node.feature_requirements import FeatureRequirement
 from node.language.analysis.state_uses import StateUse
 from node.language.declared_types import DeclaredTypes
 from node.language.definition import NO_CLASSIFICATION, DeclaredClassification

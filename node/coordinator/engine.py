@@ -17,16 +17,16 @@ from typing import Annotated, Any, Final, Literal, Protocol, runtime_checkable
 import msgspec
 from msgspec import Struct
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.operations import HeartbeatView, LateResultView
 from node.coordinator.operations import Status as Status
 from node.coordinator.state.executions.start_options import KeyedSignal as KeyedSignal
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
-from node.json_fields import Count, Doc, Internal, JsonName, NullIfEmpty, schema_name
 from node.language.messages import NewDataKey, StepError, Usage, WorkflowClassification
 from node.language.v2.steps.tags import TEST_RUN_TAG as TEST_RUN_TAG
+from node.schema.json_fields import Count, Doc, Internal, JsonName, NullIfEmpty, schema_name
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 

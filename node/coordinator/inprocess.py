@@ -16,7 +16,6 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node.clocks import RECHECK_S
 from node.coordinator.clock import Clock
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
@@ -39,6 +38,7 @@ from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
 from node.language.messages import SegmentResult, StepError, Task
+from node.system.clocks import RECHECK_S
 
 AT_ONCE_MAX: Final = 100
 """Maximum number of attempts that run concurrently."""

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Struct, convert
 
-from node.json_fields import (
+from node.schema.json_fields import (
     After,
     ClaimedName,
     Convert,

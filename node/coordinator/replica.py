@@ -16,7 +16,6 @@ from typing import Any, Final
 
 import msgspec
 
-from node.beat import until_beat
 from node.coordinator.change_feed import ChangeFeed
 from node.coordinator.clock import ClusterClock
 from node.coordinator.run.apply import apply
@@ -29,6 +28,7 @@ from node.coordinator.state.store.copies import StoreCopy, begin_copy
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
 from node.errors import ThaiyyalError, Unavailable
+from node.system.beat import until_beat
 
 OnApplied = Callable[[Batch[Any], Effects], None]
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.payload_validation import problems_max
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language.messages import Concurrency, ControlPlan
-from node.tenants import key_of, name_of
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.key_collisions import (
     CONCURRENCY,
     SCOPE_MISSING,

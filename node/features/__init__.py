@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from node.cluster.background import BackgroundService
     from node.cluster.rpc.queries import RequestType
-    from node.coordinator.interface.commands import Schema
-    from node.coordinator.interface.extensions import Extension
+    from node.coordinator.state.extensions import Extension
+    from node.coordinator.state.schema import Schema
     from node.telemetry.metrics import MetricGroup
 
 
@@ -135,8 +135,10 @@ def merge_unique[T](kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dic
 @cache
 def schema() -> Schema:
     """Return the schema of the replicated state in this release. Raises `ValueError` if two features conflict."""
-    from node.coordinator.interface.commands import CORE, Schema
-    from node.coordinator.interface.tables import Command, SingleRowTable, Table
+    from node.coordinator.run.commands import CORE
+    from node.coordinator.state.commands import Command
+    from node.coordinator.state.schema import Schema
+    from node.coordinator.state.tables import SingleRowTable, Table
 
     core = Feature("coordinator", "")
     tables = [(core, table) for table in CORE.tables]
@@ -162,7 +164,7 @@ def schema() -> Schema:
 
 def extensions() -> list[Extension]:
     """Return all extensions in `EXTENSION_ORDER`. Raises `ValueError` if a feature with extensions is not listed."""
-    from node.coordinator.interface.extensions import Extension
+    from node.coordinator.state.extensions import Extension
 
     found = {feature.name: feature.find_definitions("extension", Extension) for feature in features()}
     for name, kinds in found.items():

@@ -11,8 +11,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.interface.commands import CORE
-from node.coordinator.interface.tables import Command, Table
+from node.coordinator.run.commands import CORE
+from node.coordinator.state.commands import Command
+from node.coordinator.state.tables import Table
 from node.features import Feature, features
 from node.features.api import routes_of
 

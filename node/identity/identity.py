@@ -38,7 +38,6 @@ import msgspec
 from cryptography import x509
 from msgspec import Struct
 
-from node.disk import sync_path
 from node.errors import ThaiyyalError
 from node.identity.authority import (
     CERTIFICATE_DAYS,
@@ -57,6 +56,7 @@ from node.identity.authority import (
     split_keys,
 )
 from node.identity.renewal import is_overdue
+from node.system.disk import sync_path
 
 log = logging.getLogger(__name__)
 

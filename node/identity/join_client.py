@@ -28,7 +28,6 @@ import msgspec
 
 from gossip.errors import SettingsInvalid
 from gossip.seeds import parse_seed, retry_delay_s
-from node.addresses import format_address, is_loopback
 from node.errors import ThaiyyalError
 from node.identity.authority import PEM_BYTES_MAX, fingerprint
 from node.identity.identity import (
@@ -52,6 +51,7 @@ from node.identity.join_messages import (
 )
 from node.identity.join_tokens import JoinToken
 from node.identity.tls_contexts import explain_tls_error, joining_context, speaks_no_tls
+from node.system.addresses import format_address, is_loopback
 from thaiyyal._transport.credentials import find_local_access
 
 log = logging.getLogger(__name__)

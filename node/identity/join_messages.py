@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import BASE_LEVEL
 
 CA_PATH: Final = "/cluster/ca"
 JOIN_PATH: Final = "/cluster/join"

@@ -20,7 +20,6 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from node.addresses import is_loopback
 from node.errors import (
     NotFound,
     NotLeader,
@@ -43,7 +42,8 @@ from node.identity.join_messages import (
     JoinResponse,
 )
 from node.identity.join_tokens import secret_hash
-from node.sites import check_site
+from node.identity.sites import check_site
+from node.system.addresses import is_loopback
 
 log = logging.getLogger(__name__)
 

@@ -15,10 +15,10 @@ import ssl
 from collections.abc import Iterable
 from typing import Final, NamedTuple, cast
 
-from node.descriptors import open_memory
 from node.identity.authority import role_of, single_node_id
 from node.identity.identity import NodeIdentity
 from node.identity.node_roles import NodeRole
+from node.system.descriptors import open_memory
 
 # OpenSSL's X509_V_ERR_… codes that have a simple explanation
 _NOT_YET_VALID: Final = 9

@@ -10,13 +10,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from node.beat import next_beat
 from node.identity.node_roles import NodeRole
 from node.peers.access import PeerAccess
 from node.peers.connection import PeerConnection, PeerSocket
 from node.peers.settings import PeerSettings, TrafficClass
 from node.peers.status import PeerConnectionStatus
 from node.peers.wire import CHANNEL_CLOSED, CHANNEL_MARK, split_by_channel
+from node.system.beat import next_beat
 
 log = logging.getLogger(__name__)
 

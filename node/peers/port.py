@@ -10,7 +10,7 @@ from typing import Final
 from aiohttp import web
 
 from node.peers.settings import PeerSettings
-from node.tcp_listener import listen
+from node.system.tcp_listener import listen
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

@@ -19,9 +19,9 @@ from typing import Any, Final
 
 import msgspec
 
-from node.caller import current_caller, set_caller
+from node.authorization.caller import current_caller, set_caller
 from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError, TooLarge, Unavailable
-from node.failure import SerializedError, deserialize_error, serialize_error
+from node.errors.serialization import SerializedError, deserialize_error, serialize_error
 from node.identity.node_roles import NodeRole, may_send, role_forbidden_error, rule_of
 from node.peers.mesh import Mesh
 from node.peers.rpc_messages import (

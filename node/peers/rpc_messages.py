@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.caller import Caller
-from node.failure import SerializedError
+from node.authorization.caller import Caller
+from node.errors.serialization import SerializedError
 
 
 class RpcRequest(Struct, frozen=True, array_like=True, tag=1, gc=False):

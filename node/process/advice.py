@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from node.identity.sites import MAY_BE_CUT_OFF
 from node.process.start_command import TOKEN_PLACEHOLDER, StartCommand
-from node.sites import MAY_BE_CUT_OFF
 
 _LISTED_MAX: Final = 5
 _ADDRESS_PLACEHOLDER: Final = "HOST:7411"

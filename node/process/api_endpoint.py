@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from node.addresses import format_address, is_wildcard
 from node.api.auth.local_access import LocalCredential
 from node.api.tls import ApiTls
 from node.identity.identity import NodeIdentity
 from node.identity.manager import IdentityManager
 from node.process.settings import NodeSettings
+from node.system.addresses import format_address, is_wildcard
 
 log = logging.getLogger(__name__)
 

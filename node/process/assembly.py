@@ -17,7 +17,7 @@ from node.api.auth.policy_checks import PolicyChecker
 from node.api.server import ChangeRequestHandler
 from node.api.shared.function_access import DeployedFunctions
 from node.api.shared.function_replays import FunctionReplayer
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings

@@ -24,9 +24,9 @@ from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key,
 from node.identity.join_client import join_cluster
 from node.identity.join_messages import PROTOCOL, WITNESS_PROTOCOL, JoinRequest
 from node.identity.join_tokens import parse
+from node.identity.site_file import SiteRefused, load_site, resolve_site, save_site
+from node.identity.sites import NO_SITE
 from node.process.settings import ClusterSettings, NodeSettings
-from node.site_file import SiteRefused, load_site, resolve_site, save_site
-from node.sites import NO_SITE
 from raft.recovery import load_or_create_node_id as name_of
 
 log = logging.getLogger(__name__)

@@ -18,10 +18,10 @@ from node.identity.external_pki import ExternalPkiInvalid
 from node.identity.identity import IdentityDamaged
 from node.identity.join_client import JoinRefused
 from node.identity.join_tokens import TokenInvalid
+from node.identity.site_file import SiteDamaged, SiteRefused
 from node.process.advice import commands_after_join_refusal
 from node.process.bootstrap import CannotJoin, ListenSettingsInvalid, LogLost, NodeCertificateExpired
 from node.process.settings import NodeSettings
-from node.site_file import SiteDamaged, SiteRefused
 from node.telemetry.tracing import TracingUnavailable
 from node.worker.python_steps.user_steps import StepTypesInvalid
 from raft.errors import EntryUnknown, RaftError, StorageFailed

@@ -1,7 +1,7 @@
 """Tracks a node's open resources and background tasks, and closes them in reverse order.
 
-A failed service is restarted (node/supervisor.py). Only an essential task stops its node or partition, with an error
-that names the task. These are the Raft log, the network below it, and the stores.
+A failed service is restarted (node/supervision/supervisor.py). Only an essential task stops its node or partition,
+with an error that names the task. These are the Raft log, the network below it, and the stores.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 from node.coordinator.state.feature_levels import LevelUnknown
+from node.identity.site_file import SiteRefused
 from node.process.failures import PeerFailed, is_deliberate_stop, remedy_for
-from node.site_file import SiteRefused
-from node.supervisor import FaultTrap, Service, Supervisor
+from node.supervision.supervisor import FaultTrap, Service, Supervisor
 
 log = logging.getLogger(__name__)
 

@@ -13,12 +13,12 @@ from typing import Final
 
 import uvloop
 
-from node.event_loop import EventLoop
 from node.process.damage import repair_advice
 from node.process.failures import FailureRemedy, PeerFailed
 from node.process.peer import Peer
 from node.process.service_manager import ServiceManager
 from node.process.settings import NodeSettings
+from node.system.event_loop import EventLoop
 from thaiyyal.host.limits import keep_memory_private
 
 OPEN_FILES_MAX: Final = 65_536

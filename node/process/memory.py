@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from node.beat import until_beat
+from node.system.beat import until_beat
 
 CHECK_INTERVAL_S: Final = 5.0
 WORK_S_MIN: Final = 2.0

@@ -29,7 +29,7 @@ from node.process.failures import explain_start_failure
 from node.process.lifecycle import NodeLifecycle
 from node.process.settings import NodeSettings
 from node.process.threads import PartitionThreads
-from node.supervisor import PARTITION, describe_error
+from node.supervision.supervisor import PARTITION, describe_error
 from node.telemetry.logs import logged_partition
 
 log = logging.getLogger(__name__)

@@ -34,8 +34,6 @@ from functools import cache, partial
 from typing import Final, NamedTuple
 
 from gossip import Address
-from node import clocks
-from node.addresses import format_address
 from node.api.auth.authentication import Authenticator
 from node.api.auth.jwt_tokens import JwtVerifier
 from node.api.auth.oidc_client import OidcClient
@@ -64,7 +62,9 @@ from node.process.partition_host import PartitionHost
 from node.process.readiness import monitor_readiness, why_not_ready, why_offline
 from node.process.settings import NodeSettings
 from node.process.status import NodeStatusReporter, step_types
-from node.supervisor import FaultTrap
+from node.supervision.supervisor import FaultTrap
+from node.system import clocks
+from node.system.addresses import format_address
 from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LoopLag
 from node.worker.python_steps.module_inventory import StepModule, step_modules

@@ -7,13 +7,13 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from node.beat import BEAT_S, until_beat
-from node.feature_levels import BASE_LEVEL
 from node.identity.join_client import ADVICE_S
 from node.peers import TrafficClass
 from node.process.advice import NotReadyState, advise
 from node.process.assembly import NodeAssembly
 from node.process.failures import FailureRemedy, PeerFailed
+from node.schema.feature_levels import BASE_LEVEL
+from node.system.beat import BEAT_S, until_beat
 
 log = logging.getLogger(__name__)
 

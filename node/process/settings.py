@@ -17,7 +17,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from node.addresses import is_loopback, is_wildcard
 from node.api.auth.settings import AccessSettings
 from node.api.settings import ApiSettings
 from node.cluster.workload_identity_settings import NameSettings
@@ -26,10 +25,11 @@ from node.coordinator.settings import with_limits
 from node.identity.authority import CERTIFICATE_DAYS
 from node.identity.external_pki import OwnPki
 from node.identity.master_keys import MasterKeys
+from node.identity.sites import NO_SITE, Site
 from node.language.steps.base import NamedClient
 from node.language.steps.base import Settings as LanguageSettings
 from node.process.start_command import StartCommand
-from node.sites import NO_SITE, Site
+from node.system.addresses import is_loopback, is_wildcard
 from node.telemetry.tracing import TRACE_SAMPLE, TraceSettings
 from node.worker.broker.secret_stores import SecretStoreConfig
 from node.worker.http_steps.proxies import NO_PROXIES, Proxies

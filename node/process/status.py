@@ -7,19 +7,19 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from node import clocks
 from node.api.responses.render import time_text
-from node.build import build
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.coordinator.leader.leader_metrics import coordinator_metrics
-from node.interpreter import interpreter_facts
 from node.language.catalogue.custom_steps import describe_module_step
 from node.language.catalogue.steps import describe_builtin_types
 from node.language.steps.base import StepType
 from node.peers.status import PeerConnectionStatus
 from node.process.assembly import NodeAssembly
 from node.process.network import VERSION
-from node.supervisor import Failure
+from node.supervision.supervisor import Failure
+from node.system import clocks
+from node.system.build import build
+from node.system.interpreter import interpreter_facts
 from node.telemetry.measurements import LoopLag, measure_disk
 from node.worker.pool_stats import PoolStats
 from raft.machine import RaftStatus

@@ -10,7 +10,6 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from node.beat import phase_s
 from node.cluster.access_freshness import AccessFreshness
 from node.cluster.background import BackgroundService
 from node.cluster.control import ClusterControl
@@ -29,11 +28,12 @@ from node.coordinator.leader.workers.remote_workers import RemoteWorkers
 from node.coordinator.leader.workers.write_grace import is_port_closed
 from node.coordinator.replica import ApplyFailed
 from node.features import leader_request_types
+from node.identity.sites import site_of
 from node.peers import MeshTransport, TrafficClass
 from node.process.network import NodeNetwork
 from node.process.settings import NodeSettings
-from node.sites import site_of
-from node.supervisor import PARTITION, FaultTrap, Supervisor
+from node.supervision.supervisor import PARTITION, FaultTrap, Supervisor
+from node.system.beat import phase_s
 from node.telemetry.logs import logged_partition
 from node.telemetry.measurements import LogMeter
 from raft.driver import Raft

@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from node import clocks
 from node.cluster.payloads.pool import PayloadPool
 from node.cluster.payloads.service import PayloadService
 from node.cluster.rpc.replica_calls import PLAN
@@ -20,12 +19,13 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.feature_levels import LevelUnknown, check_level_supported
 from node.errors import NotFound
 from node.features import schema, task_transform
+from node.identity.site_file import SiteRefused
 from node.language.steps.base import StepType
 from node.process.lifecycle import NodeLifecycle
 from node.process.network import VERSION, NodeNetwork
 from node.process.settings import NodeSettings
 from node.process.spans import record_task_spans
-from node.site_file import SiteRefused
+from node.system import clocks
 from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
 from node.worker.autoscaling.pool_resizer import follow_load, slot_bounds

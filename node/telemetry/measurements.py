@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.beat import next_beat
+from node.system.beat import next_beat
 from node.telemetry.histograms import FAST_BUCKETS, Histogram
 
 LAG_INTERVAL_S: Final = 0.5

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from node import clocks
 from node.errors import RequestInvalid
+from node.system import clocks
 from node.telemetry.trace_ids import format_trace, is_sampled, parse, parse_state, tracestate
 
 if TYPE_CHECKING:

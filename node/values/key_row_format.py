@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.values.classified_format import DataClasses, decode_classes
 from node.values.data_subjects import count_people
 

@@ -16,7 +16,6 @@ from functools import lru_cache
 from typing import Final
 
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL, LEVEL_0_24
 from node.language import codec
 from node.language.v2.expressions.functions import text_of
 from node.language.v2.expressions.grammar import compile_expression
@@ -29,6 +28,7 @@ from node.language.v2.expressions.scope import (
     tolerating_mistakes,
 )
 from node.language.values import Value
+from node.schema.feature_levels import EXPRESSIONS_0_2_LEVEL, EXPRESSIONS_0_3_LEVEL, LEVEL_0_24
 from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.exact_values import as_json, may_be_exact
 from node.values.references import ReferenceInvalid, fields_of, object_of

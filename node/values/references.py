@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from msgpack import Unpacker
 from msgpack.exceptions import OutOfData, UnpackException
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.language import codec
 from node.language.values import Bytes
 

@@ -25,10 +25,10 @@ from typing import Any, Final, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from node.beat import next_beat
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_24, UNANNOUNCED_LEVEL
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_24, UNANNOUNCED_LEVEL
+from node.system.beat import next_beat
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import (
     AttemptLoss,

@@ -32,9 +32,9 @@ from typing import Final, Literal
 
 import msgspec
 
-from node import clocks
 from node.errors import Overloaded
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.agent import key_of_outcome
 from node.worker.autoscaling.load import LoadMeter
 from node.worker.broker.access_broker import AccessBroker, AccessSession

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import gc
 
-from node.feature_levels import EXTENDED_VALUES_LEVEL, LONG_LOOPS_LEVEL
+from node.schema.feature_levels import EXTENDED_VALUES_LEVEL, LONG_LOOPS_LEVEL
 
 if __name__ == "__main__":
     gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
@@ -42,14 +42,14 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from node.caller import DEFAULT_TENANT
-from node.framing import FrameSplitter, FrameTooLarge, encode_frame
-from node.interpreter import keep_path_from_other_pythons
+from node.authorization.caller import DEFAULT_TENANT
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult, Usage
 from node.language.packages.steps import step_types_of
 from node.language.steps.base import Services, Settings
 from node.language.v2 import formats
+from node.supervision.framing import FrameSplitter, FrameTooLarge, encode_frame
+from node.system.interpreter import keep_path_from_other_pythons
 from node.values.encryption import SALT_BYTES, TenantEncryptor
 from node.values.references import full_size
 from node.values.runner_payloads import RunnerPayloads

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from node.helper_process import INHERITED_VARIABLES
 from node.language.steps.base import NamedClient, Settings
+from node.supervision.helper_process import INHERITED_VARIABLES
 from node.worker.broker.secret_stores import SecretStoreConfig
 from node.worker.http_steps.proxies import NO_PROXIES, Proxies
 from node.worker.resource_limits.machine import available_millicpu

@@ -12,7 +12,7 @@ from __future__ import annotations
 import mmap
 from typing import Final
 
-from node.descriptors import fix_size, open_memory
+from node.system.descriptors import fix_size, open_memory
 
 PAGE_BYTES: Final = 16 * 1024
 _RESULTS_AT: Final = 128

@@ -22,9 +22,9 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.feature_levels import BASE_LEVEL
 from node.identity.node_roles import NodeRole, may_send
-from node.resource_offer import ResourceOffer
+from node.schema.feature_levels import BASE_LEVEL
+from node.schema.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
 

@@ -9,7 +9,6 @@ from urllib.request import Request
 
 import pytest
 
-from node import supervisor
 from node.cluster.rpc import wire
 from node.cluster.rpc.forwarding import ClusterEngine
 from node.cluster.rpc.queries import Mutation
@@ -22,6 +21,7 @@ from node.features import background_services, leader_request_types, schema
 from node.features.backup.partition_recovery import stored_replica
 from node.features.kv.queries import PutKvMutation
 from node.features.kv.state import PutKv
+from node.supervision import supervisor
 from tests.formats import sample
 from tests.support.http_requests import urlopen
 from tests.support.nodes.embedded_node import Tenant, embedded_node

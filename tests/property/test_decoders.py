@@ -27,7 +27,6 @@ from gossip import codec as gossip_codec
 from gossip.errors import MalformedGossipMessage
 from gossip.messages import decode_datagram
 from gossip.meta import decode_meta
-from node import framing
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.pki import trust_wire
 from node.cluster.pki.certificate_signer import decode_admission
@@ -39,6 +38,7 @@ from node.identity import authority, join_server
 from node.identity import join_tokens as tokens
 from node.language import codec
 from node.peers import hello, rpc_messages, wire
+from node.supervision import framing
 from node.values import references
 from node.worker import task_protocol
 from node.worker.supervision import runner_process

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.beat import next_beat, until_beat
-from node.event_loop import EventLoop
+from node.system.beat import next_beat, until_beat
+from node.system.event_loop import EventLoop
 from tests.unit.coordinator.dispatch_rig import virtual
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from cli.main import commands
-from node.build import ask_git
+from node.system.build import ask_git
 
 ROOT = Path(__file__).parents[2]
 

@@ -10,9 +10,9 @@ import time
 
 import pytest
 
-from node import clocks
+from node.system import clocks
 
-PRINT_CLOCKS = "from node import clocks; print(clocks.elapsed(), clocks.awake())"
+PRINT_CLOCKS = "from node.system import clocks; print(clocks.elapsed(), clocks.awake())"
 
 
 def test_elapsed_time_includes_suspended_time() -> None:

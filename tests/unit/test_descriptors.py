@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from node.descriptors import open_memory, open_process
+from node.system.descriptors import open_memory, open_process
 
 
 def test_a_memfd_is_an_empty_file_that_children_do_not_inherit() -> None:

@@ -12,7 +12,7 @@ import threading
 
 import uvloop
 
-from node.event_loop import EventLoop
+from node.system.event_loop import EventLoop
 
 
 async def dial_one_that_resets(port: int, has_reset: queue.Queue[None]) -> list[int]:

@@ -63,9 +63,9 @@ def test_the_node_starts_processes_through_one_launcher() -> None:
     pools = ("ProcessPoolExecutor", "import multiprocessing", "from multiprocessing")
     found = files_containing(python(), *calls, *forks, *pools, "create_subprocess_", "subprocess_exec(")
     assert {name for name in found if not name.startswith("cli/")} == {
-        "node/helper_process.py",
+        "node/supervision/helper_process.py",
         # These block on other programs: git, uv, and the commands that the operator configured.
-        "node/build.py",
+        "node/system/build.py",
         "node/features/integrations/sources/uv_command.py",
         "node/features/secrets/command_store.py",
         "node/identity/master_keys.py",
@@ -76,7 +76,7 @@ def test_the_node_starts_processes_through_one_launcher() -> None:
         "node/worker/runtime/fork_server.py",
         # This is a blocking, parallel `map`.
         "node/features/audit/log/verification/process_pool.py",
-    }, "use node/helper_process.py"
+    }, "use node/supervision/helper_process.py"
 
 
 def test_the_only_cipher_is_aes_gcm_of_the_cryptography_package() -> None:
@@ -149,12 +149,12 @@ def test_cluster_feature_levels_are_named() -> None:
         (path, name)
         for path, text in python().items()
         if path.startswith(("node/", "cli/"))
-        and not path.startswith(("node/language/", "node/feature_levels.py"))
+        and not path.startswith(("node/language/", "node/schema/feature_levels.py"))
         and ("level" in text.lower() or "FeatureRequirement" in text)
         for name in bare_feature_levels(text)
     ]
     highest_supported = ("node/coordinator/state/feature_levels.py", "LEVEL")
-    assert found == [highest_supported], "use a constant from node/feature_levels.py"
+    assert found == [highest_supported], "use a constant from node/schema/feature_levels.py"
 
 
 @pytest.mark.parametrize(

@@ -34,9 +34,9 @@ from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.replay import replay
 from node.language import codec
-from node.pages import Page
 from node.peers.rpc import PeerRpc
 from node.peers.settings import PeerSettings, TrafficClass
+from node.schema.pages import Page
 from node.worker.task_protocol import Heartbeat, TaskMessage, TaskPort, encode
 from raft.messages import TimeoutNow, decode_known_messages
 from tests import bundle_formats, formats

@@ -14,11 +14,17 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from node import helper_process
 from node.errors import TooLarge, Unavailable
-from node.event_loop import EventLoop
-from node.framing import encode_frame
-from node.helper_process import HelperPool, HelperProcess, SupervisedHelper, run_to_exit, temporary_helper
+from node.supervision import helper_process
+from node.supervision.framing import encode_frame
+from node.supervision.helper_process import (
+    HelperPool,
+    HelperProcess,
+    SupervisedHelper,
+    run_to_exit,
+    temporary_helper,
+)
+from node.system.event_loop import EventLoop
 from tests.support.system.echo_helper import Echo
 
 ECHO = Echo.__module__

@@ -1,14 +1,11 @@
 """Checks the import rules that import-linter cannot express."""
 
-import ast
-import re
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import grimp
 
 NODE = Path(__file__).parents[2] / "node"
-INTERFACE = NODE / "coordinator/interface"
 
 
 def test_no_import_cycle_has_more_than_three_modules():
@@ -25,22 +22,5 @@ def test_no_import_cycle_has_more_than_three_modules():
         imports |= dict.fromkeys(cycle, ())
 
 
-def test_the_coordinators_interface_has_only_names_that_features_use():
-    modules = sorted(INTERFACE.glob("*.py"))
-    assert 1 < len(modules) <= 30
-    exported = {
-        (path.stem, alias.name)
-        for path in modules
-        for statement in ast.parse(path.read_text()).body[1:]
-        for alias in statement.names
-    }
-    used = {
-        (module, name)
-        for folder in ("features", "api/shared")  # The second has code that several features share.
-        for path in (NODE / folder).rglob("*.py")
-        for module, names in re.findall(
-            r"coordinator\.interface\.(\w+) import (\([^)]*|.*)", path.read_text()
-        )
-        for name in re.findall(r"\w+", names)
-    }
-    assert exported - used == set()
+def test_every_module_of_the_node_is_in_a_package():
+    assert [path.name for path in NODE.glob("*.py")] == ["__init__.py"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interpreter import is_fast
+from node.system.interpreter import is_fast
 
 ROOT = Path(__file__).parents[2]
 # The environment without the variables set by the `make` that runs the tests.
@@ -51,7 +51,7 @@ def test_make_takes_the_first_python_that_is_fast_unless_one_is_named(
         if found is None:
             pytest.skip(f"{name} is not installed")
         (tmp_path / name).symlink_to(found)
-    for name, answer in pythons.items():  # what node/interpreter.py prints
+    for name, answer in pythons.items():  # what node/system/interpreter.py prints
         (tmp_path / name).write_text(f"#!/bin/sh\necho '{answer}'\n" if answer else "#!/bin/sh\nexit 1\n")
         (tmp_path / name).chmod(0o755)
     target = f"{tmp_path}/venv/bin/python"

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from cli import main
-from node.startup import import_aiohttp_without_ca_bundle
+from node.system.startup import import_aiohttp_without_ca_bundle
 from thaiyyal._transport.endpoints import Endpoint
 
 LIBRARIES = {

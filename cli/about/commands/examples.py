@@ -14,7 +14,7 @@ from cli.command_registry import CommandGroup
 from cli.common import exits
 from cli.common.options import json_option
 from cli.ui.output import note, print_json, print_table
-from node.interpreter import single_file
+from node.system.interpreter import single_file
 
 PARENT = "workflows"
 

@@ -16,8 +16,8 @@ import click
 
 from cli.common.options import json_option
 from cli.ui.output import print_json
-from node.build import build
-from node.interpreter import interpreter_facts, single_file
+from node.system.build import build
+from node.system.interpreter import interpreter_facts, single_file
 
 PARENT = "self"
 

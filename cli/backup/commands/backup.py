@@ -38,7 +38,7 @@ from cli.common import exits
 from cli.common.options import json_option, node_option, partition_option
 from cli.ui.output import live_console, note, one_line
 from cli.ui.wait_notices import explained_waits
-from node.disk import sync_path
+from node.system.disk import sync_path
 from thaiyyal.api.backup import FAILURE_MARK
 from thaiyyal.client import Client, ClientError
 

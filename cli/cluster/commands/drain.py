@@ -27,7 +27,7 @@ from cli.common.consent import with_consent
 from cli.common.node_calls import call_node
 from cli.common.options import DurationParam, json_option, node_option, yes_option
 from cli.ui.output import note, one_line, print_json, range_text
-from node.addresses import is_loopback, parse_address
+from node.system.addresses import is_loopback, parse_address
 from thaiyyal.api.cluster import Member
 from thaiyyal.client import Client
 

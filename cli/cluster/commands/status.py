@@ -20,7 +20,7 @@ from cli.partitions.output import print_partitions
 from cli.regions.output import status_line, verdict_style
 from cli.ui.hints import with_node
 from cli.ui.output import note, one_line, out_console, print_json, print_table, value_text
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from thaiyyal.api.cluster import Cluster, PausedPartition
 from thaiyyal.client import ApiError, Unreachable
 

@@ -29,7 +29,7 @@ from node.features.debugging.recordings.ledger_builder import ledger_of
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
-from node.framing import (
+from node.supervision.framing import (
     FrameSplitter,
     encode_frame,
     read_frame,

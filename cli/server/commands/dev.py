@@ -40,9 +40,9 @@ from cli.server.dev_options import forwarded_options, node_values, start_argumen
 from cli.server.init_process import fork_if_pid_1
 from cli.server.region_options import read_region
 from cli.ui.output import note
-from node.addresses import parse_address
+from node.identity.site_file import SiteDamaged
 from node.language.policies.regions import regions_max
-from node.site_file import SiteDamaged
+from node.system.addresses import parse_address
 
 SECTION = "Everyday commands"
 ORDER = 20

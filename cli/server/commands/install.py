@@ -21,7 +21,7 @@ from cli.common import exits
 from cli.common.options import json_option
 from cli.single_file import owners, packages, versions
 from cli.ui.output import print_json
-from node.interpreter import single_file
+from node.system.interpreter import single_file
 
 PARENT = "self"
 

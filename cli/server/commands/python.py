@@ -22,7 +22,7 @@ import click
 from cli.common import exits
 from cli.single_file.packages import is_foreign, stale_packages_warning
 from cli.ui.hints import program_name
-from node.interpreter import single_file
+from node.system.interpreter import single_file
 
 PARENT = "self"
 

@@ -35,7 +35,7 @@ from cli.server.sandbox_options import with_sandbox_settings
 from cli.server.settings import command_line_options
 from cli.server.start_options import StartOptionsCommand, node_settings, start_settings
 from cli.ui.hints import program_name
-from node.startup import permanent_objects
+from node.system.startup import permanent_objects
 
 SECTION = "Everyday commands"
 ORDER = 30
@@ -49,10 +49,10 @@ def command(config: Path | None, log_format: Any, log_level: Any, **options: Any
     with permanent_objects():
         from cli.single_file.packages import stale_packages_warning
         from node import features
-        from node.interpreter import single_file
         from node.process.failures import FailureRemedy, PeerFailed
         from node.process.main import run_peer
         from node.process.start_command import StartCommand
+        from node.system.interpreter import single_file
         from node.telemetry.logs import configure_logs
         from node.worker.http_steps.proxies import NO_PROXIES
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 
 LOGIN_RECORD_INTERVAL_S: Final = 3600.0

@@ -10,8 +10,8 @@ import msgspec
 from node.api.requests.request import ApiRequest
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import RouteSpec
+from node.authorization.caller import Caller, current_caller
 from node.authorization.permissions import Permission
-from node.caller import Caller, current_caller
 from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
 
 _READ_ONLY_PERMISSIONS: Final = frozenset(

@@ -21,8 +21,8 @@ from msgspec import Struct
 
 from node.api.auth.local_access import PREFIX as LOCAL_PREFIX
 from node.api.auth.local_access import LocalCredential
+from node.authorization.caller import DEFAULT_TENANT, RECOVERY, Caller
 from node.authorization.permissions import role_in
-from node.caller import DEFAULT_TENANT, RECOVERY, Caller
 from node.coordinator.state.auth import api_tokens
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken
 from node.errors import Forbidden, ThaiyyalError

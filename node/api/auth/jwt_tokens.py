@@ -23,12 +23,12 @@ import aiohttp
 import jwt
 import msgspec
 
-from node import clocks
-from node.addresses import is_loopback
 from node.api.auth.authentication import AuthenticatedIdentity, NoRoleAssigned, Unauthenticated, printable
 from node.api.auth.settings import AccessSettings, parse_grant
 from node.authorization.permissions import ROLES
 from node.errors import Unavailable
+from node.system import clocks
+from node.system.addresses import is_loopback
 from thaiyyal._tls import system_context
 
 log = logging.getLogger(__name__)

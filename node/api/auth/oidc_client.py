@@ -28,7 +28,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node import clocks
 from node.api.auth.authentication import (
     CREDENTIAL_CHARS_MAX,
     AuthenticatedIdentity,
@@ -54,7 +53,8 @@ from node.api.auth.oidc_errors import OAuthError, client_refusal, grant_refusal,
 from node.api.auth.settings import AccessSettings
 from node.api.responses.problems import ApiError, invalid_value
 from node.errors import Forbidden, Overloaded, Unavailable
-from node.json_fields import Doc, Seconds, schema_name
+from node.schema.json_fields import Doc, Seconds, schema_name
+from node.system import clocks
 
 log = logging.getLogger(__name__)
 

@@ -13,9 +13,9 @@ from typing import Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
+from node.authorization.caller import DRY_RUN, Caller
 from node.authorization.evaluator import CLUSTER, TENANT, AuthorizationDecision, PolicyResource
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
-from node.caller import DRY_RUN, Caller
 from node.coordinator.leader.security.authorization_context import raise_denied
 
 

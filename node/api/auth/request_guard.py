@@ -24,12 +24,12 @@ from node.api.requests.request import ApiRequest
 from node.api.route_spec import CHECKED_ON_LOOKUP, RouteSpec
 from node.api.shared.execution_ids import resolve_execution_id
 from node.api.shared.key_addresses import KeyAddressedParameters
+from node.authorization.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_caller
 from node.authorization.permissions import Permission, describe_missing_permission, permits
-from node.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_caller
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import Forbidden, NotFound, ThaiyyalError
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 FAILED_LOGINS_PER_S_MAX: Final = 20.0
 """The rate limit for failed logins from one address.

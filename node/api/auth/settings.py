@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.addresses import is_loopback
 from node.authorization.permissions import ROLES
 from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.system.addresses import is_loopback
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

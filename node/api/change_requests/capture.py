@@ -17,7 +17,7 @@ from node.values.classified_format import DataClasses
 if TYPE_CHECKING:
     from node.api.dependencies import ApiDependencies
     from node.api.responses.replies import AnyReply
-    from node.caller import Caller
+    from node.authorization.caller import Caller
 
 CAPTURED_BYTES_MAX: Final = 1024 * 1024
 """The largest body of a change request. Every voter holds it in memory."""

@@ -19,8 +19,8 @@ from node.api.annotations import (
     with_markers,
 )
 from node.api.openapi.schema import TEXT_OR_NULL, TIME, Json, object_of, ref
-from node.json_fields import SCHEMA_NAMES, Convert, Envelope, Ref, Rule, Schema
-from node.pages import Page
+from node.schema.json_fields import SCHEMA_NAMES, Convert, Envelope, Ref, Rule, Schema
+from node.schema.pages import Page
 from node.values.fields import BigValue, Value
 
 _SCALARS: Final = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
@@ -76,7 +76,7 @@ class SchemaBuilder:
             return {"type": "object", "additionalProperties": values} if values else {"type": "object"}
         if origin in (list, tuple, Sequence) and len(set(parts) - {...}) == 1:
             return {"type": "array", "items": self.schema(parts[0])}
-        raise TypeError(f"{kind} has no JSON form; see the annotations in node/json_fields.py")
+        raise TypeError(f"{kind} has no JSON form; see the annotations in node/schema/json_fields.py")
 
     def _marked(self, kind: Any, marker: Any) -> Json:
         match marker:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Final, Literal
 
 from node.api.requests.query_parameters import IfInvalid, QueryParameter
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 Consistency = Annotated[
     Literal["strong", "linearizable", "stale"],

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 from msgspec.structs import replace
 
 from node.api.openapi.schema import Json
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX, clean
 
 REASON_HEADER: Final = "X-Thaiyyal-Reason"

@@ -17,7 +17,7 @@ from node.api.annotations import find_marker, split_markers, with_markers, witho
 from node.api.openapi.schema import Json, query
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.responses.problems import invalid_query
-from node.json_fields import Doc, JsonName, Schema
+from node.schema.json_fields import Doc, JsonName, Schema
 
 EXACT_INTEGER_MAX: Final = 1 << 53
 """The largest integer that all JSON parsers read exactly."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.api.call import Call
 from node.api.shared.execution_ids import resolve_execution_id
 from node.api.shared.key_addresses import find_by_address, unknown_key_error
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.errors import NotFound
 
 

@@ -9,7 +9,7 @@ from msgspec import Meta
 from node.api.openapi.schema import query
 from node.api.responses.problems import invalid_query, invalid_value
 from node.errors import NotFound
-from node.feature_levels import LABELS_LEVEL
+from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LABEL_PATTERN, VersionPin, parse_pin, split_name
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Renders a value as JSON, according to its declared type and the annotations of node/json_fields.py.
+"""Renders a value as JSON, according to its declared type and the annotations of node/schema/json_fields.py.
 
 A renderer is built once for each type. It converts a value to data for the JSON encoder. Only declared fields are
 rendered, so a subclass cannot add any by accident. A typed dict is the exception: it keeps all of its keys.
@@ -22,8 +22,8 @@ from node.api.annotations import (
     with_markers,
 )
 from node.api.responses.render import time_text, value_json
-from node.json_fields import Convert, Envelope, Rounded, Rule
-from node.pages import Page
+from node.schema.json_fields import Convert, Envelope, Rounded, Rule
+from node.schema.pages import Page
 from node.values.fields import BigValue, Value
 
 Renderer = Callable[[Any], Any]

@@ -24,12 +24,12 @@ from node.coordinator.engine import (
     StepView,
     usage_object,
 )
+from node.coordinator.state.executions.duration import duration_s
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
-from node.execution_duration import duration_s
-from node.json_fields import Ref
 from node.language.codec import decode
 from node.language.messages import REGION_WAIT_METER, StepError, Usage
 from node.language.values import to_int_if_exact, to_json
+from node.schema.json_fields import Ref
 from node.values.json_references import with_json_references
 
 # Only values up to this size are cached, because larger ones rarely repeat.

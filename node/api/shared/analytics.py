@@ -1,4 +1,4 @@
-"""Lets the routes of any feature query the analytics tables (node/analytics_query.py)."""
+"""Lets the routes of any feature query the analytics tables (node/api/shared/analytics_query.py)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.analytics_query import (
+from node.api.call import Call
+from node.api.shared.analytics_query import (
     OTHER_PARTITIONS,
     PARTITION_UNAVAILABLE,
     AnalyticsQuery,
@@ -18,8 +19,7 @@ from node.analytics_query import (
     TenantScope,
     result_type_of,
 )
-from node.api.call import Call
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.cluster.background import BackgroundService
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.errors import Forbidden

@@ -11,8 +11,8 @@ from node.api.openapi.schema import TEXT, query
 from node.api.requests.short_ids import execution_id_of
 from node.api.responses.problems import invalid_query
 from node.api.shared.queries import GetApproval
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission
-from node.caller import acting_as
 from node.coordinator.leader.operations.approvals import ApprovalRequestView
 
 if TYPE_CHECKING:

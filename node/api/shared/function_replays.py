@@ -14,13 +14,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.cluster.classified_data import classified_data
 from node.cluster.payloads.offload import offload_if_large
 from node.coordinator.leader.workers.task_builder import workflow_for_steps
 from node.coordinator.state.executions.execution import Execution
 from node.errors import Conflict, Unavailable
-from node.json_fields import Doc, schema_name
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.inputs import bind_inputs
@@ -31,6 +30,7 @@ from node.language.packages.pins import pins_in
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.v2.steps.code import is_code_step, turn_request
 from node.language.versions.fingerprint import parse_definition_json
+from node.schema.json_fields import Doc, schema_name
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import ROW_BYTES, KeyScope, key_scopes_in, mask, merge_classes
 from node.values.credentials import Credentials

@@ -13,11 +13,11 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from node.api.route_spec import RouteSpec
+from node.authorization.caller import Caller, acting_as
 from node.authorization.permissions import Permission
-from node.caller import Caller, acting_as
 from node.cluster.payloads.queries import FindExecutionByKey
 from node.errors import NotFound
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.api.dependencies import ApiDependencies

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from node.api.ids import new_execution_id
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.engine import StartRequest
 from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError, WrongPartition
 from node.language import codec

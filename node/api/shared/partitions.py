@@ -9,11 +9,11 @@ from typing import Annotated, Final, NamedTuple
 from msgspec.structs import replace
 
 from node.api.call import Call
-from node.caller import ANY_EPOCH, acting_as
+from node.authorization.caller import ANY_EPOCH, acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import Query
 from node.errors import NotFound, NotLeader, OutcomeUnknown, Overloaded, Unavailable
-from node.json_fields import Doc, OmitIfEmpty
+from node.schema.json_fields import Doc, OmitIfEmpty
 
 RESPONSE_S: Final = 5.0
 """The time that a view of the whole cluster waits for each other partition. An election takes less."""

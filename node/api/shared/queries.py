@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from node.authorization.caller import current_caller
 from node.authorization.permissions import Permission
-from node.caller import current_caller
+from node.authorization.tenants import own_tenant
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.coordinator.engine import (
     ExecutionEvent,
@@ -22,9 +23,8 @@ from node.coordinator.leader.operations.approvals import ApprovalRequestView, re
 from node.coordinator.leader.operations.signals import StepLocation
 from node.coordinator.state.cluster.tenant_homes import TenantHome
 from node.errors import Conflict, NotFound, OutcomeUnknown
-from node.feature_levels import IDEMPOTENCY_KEYS_LEVEL
-from node.pages import Page
-from node.tenants import own_tenant
+from node.schema.feature_levels import IDEMPOTENCY_KEYS_LEVEL
+from node.schema.pages import Page
 from node.values.fields import BigValue, Plain
 from thaiyyal.api.workflows.names import VersionPin
 

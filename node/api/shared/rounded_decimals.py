@@ -17,14 +17,14 @@ import msgspec
 
 from node.api.call import Call
 from node.api.shared.queries import GetDeclaredTypes
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.engine import StartRequest
 from node.coordinator.leader.admission.type_checks import thread_steps_max
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.declared_types import DeclaredTypes
 from node.language.definition import ValidationIssue
 from node.language.rounded_numbers import rounded_decimal
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import ReferenceInvalid, find_json_references
 from thaiyyal.api.workflows.names import VersionPin
 from thaiyyal.contract.rounded_numbers import rounded_numbers

@@ -7,7 +7,7 @@ from typing import Annotated, Protocol, runtime_checkable
 from msgspec import Struct
 
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
-from node.json_fields import Count, Doc, Schema, Timestamp
+from node.schema.json_fields import Count, Doc, Schema, Timestamp
 
 
 class StepRefusal(Struct, frozen=True):

@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from node.beat import until_beat
 from node.cluster.control_settings import ControlSettings
 from node.cluster.interfaces import MembershipStore, RaftControl
 from node.cluster.membership.autopilot import (
@@ -31,6 +30,7 @@ from node.cluster.membership.autopilot import (
 from node.cluster.membership.observer import ClusterObserver
 from node.cluster.membership.voter_policy import VoterPolicy
 from node.errors import ThaiyyalError
+from node.system.beat import until_beat
 from raft import errors as log_errors
 
 log = logging.getLogger(__name__)

@@ -19,10 +19,10 @@ from gossip import Address, Gossip, Keyring, Member, MemberEvent, NodeMeta, Stat
 from gossip.errors import MalformedGossipMessage
 from gossip.settings import GossipSettings
 from gossip.stream import Streams
-from node.beat import phase_s
+from node.identity.sites import site_of
 from node.peers.mesh import Mesh
 from node.peers.settings import TrafficClass
-from node.sites import site_of
+from node.system.beat import phase_s
 
 log = logging.getLogger(__name__)
 

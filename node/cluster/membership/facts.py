@@ -13,9 +13,9 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
-from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
 from node.errors import RequestInvalid, ThaiyyalError
+from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
 

@@ -37,10 +37,10 @@ from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
 from node.coordinator.state.feature_levels import level_support
 from node.errors import Unavailable
+from node.identity.sites import NO_SITE, site_of
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, amounts_of
 from node.peers.settings import TrafficClass
-from node.sites import NO_SITE, site_of
 from raft.machine import RaftStatus
 
 ELECTION_S: Final = 10.0

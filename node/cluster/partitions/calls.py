@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import DecodeError, Struct
 from msgspec.structs import replace
 
-from node.caller import ANY_EPOCH, acting_as, current_caller
+from node.authorization.caller import ANY_EPOCH, acting_as, current_caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.partitions.local import LocalPartitions
 from node.cluster.rpc import wire
@@ -30,7 +30,7 @@ from node.cluster.rpc.queries import (
 )
 from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 from node.identity.node_roles import RELAYED_FOR_WORKERS, role_forbidden_error
-from node.sites import site_of
+from node.identity.sites import site_of
 from node.telemetry.logs import logged_partition
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.caller import NODE_SUBJECT, Caller, acting_as, current_caller
+from node.authorization.caller import NODE_SUBJECT, Caller, acting_as, current_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.payloads.queries import GetSignalClassification

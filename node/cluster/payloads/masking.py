@@ -6,8 +6,8 @@ from collections.abc import Collection
 from contextvars import ContextVar
 from typing import Final
 
+from node.authorization.caller import current_caller
 from node.authorization.permissions import Permission, permits
-from node.caller import current_caller
 from node.cluster.classified_data import NO_KEY
 from node.cluster.rpc.queries import LeaderCaller
 from node.coordinator.state.extensions import Extension

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable

@@ -22,8 +22,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.disk import sync_path
 from node.errors import StorageFull
+from node.system.disk import sync_path
 from node.values.references import HASH_BYTES, object_path
 
 log = logging.getLogger(__name__)

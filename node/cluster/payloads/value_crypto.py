@@ -13,8 +13,8 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import DEFAULT_TENANT, current_caller
 from node.authorization.permissions import Permission, permits
-from node.caller import DEFAULT_TENANT, current_caller
 from node.cluster.payloads.masking import ReaderKeys
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import LeaderCaller
@@ -24,8 +24,8 @@ from node.coordinator.run.value_protection import UNSUPPORTED
 from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
-from node.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL, LEVEL_0_24
 from node.language.codec import CodecError, to_legacy_encoding
+from node.schema.feature_levels import CLASSIFICATION_LEVEL, EXTENDED_VALUES_LEVEL, LEVEL_0_24
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     CLASSIFIED_TOKEN_PREFIX,

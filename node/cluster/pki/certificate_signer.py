@@ -15,7 +15,6 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
 from node.cluster.pki.rotation import trust_fingerprint
@@ -27,7 +26,8 @@ from node.identity.authority import CERTIFICATE_DAYS, CertificateAuthority, host
 from node.identity.identity import NodeIdentity, load_ca_key
 from node.identity.join_messages import WITNESS_TOO_EARLY, JoinAdmission, JoinRequest
 from node.identity.manager import IdentityManager
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
 

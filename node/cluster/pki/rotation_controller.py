@@ -14,7 +14,6 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from node.beat import next_beat, until_beat
 from node.cluster.membership.facts import UnaryRpc
 from node.cluster.pki.certificate_signer import CertificateSigner
 from node.cluster.pki.rotation import (
@@ -31,7 +30,8 @@ from node.coordinator.state.cluster.trust import RotationRing, Trust
 from node.errors import Conflict, NotLeader, ThaiyyalError, Unavailable
 from node.identity.identity import GOSSIP_KEY_BYTES
 from node.identity.manager import IdentityManager
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.system.beat import next_beat, until_beat
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.caller import acting_as, current_caller
+from node.authorization.caller import acting_as, current_caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.rpc import wire
 from node.cluster.rpc.deduplication import Deduplicator

@@ -84,7 +84,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from node.caller import Caller, current_caller
+from node.authorization.caller import Caller, current_caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import allows_local_reads, current_regional_request
 from node.cluster.rpc import wire
@@ -112,7 +112,7 @@ from node.coordinator.engine import (
 )
 from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable, WrongPartition
-from node.feature_levels import GRAPHQL_LEVEL
+from node.schema.feature_levels import GRAPHQL_LEVEL
 from thaiyyal._backoff import backoff_s
 
 _RETRYABLE: Final = (NotLeader, Unavailable, OutcomeUnknown)

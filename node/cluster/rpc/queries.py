@@ -39,8 +39,8 @@ from typing import (
 import msgspec
 from msgspec import Struct
 
-from node.feature_levels import BASE_LEVEL
 from node.identity.node_roles import rule_of
+from node.schema.feature_levels import BASE_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

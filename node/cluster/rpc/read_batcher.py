@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
-from node.caller import Caller, current_caller
+from node.authorization.caller import Caller, current_caller
 from node.errors import ThaiyyalError
 
 BatchedRead = tuple[str, bytes]

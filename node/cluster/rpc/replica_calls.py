@@ -15,8 +15,8 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.store.history_copy import join_chunks
 from node.errors import ThaiyyalError, Unavailable
-from node.feature_levels import REGIONS_LEVEL
 from node.peers.rpc import PeerRpc
+from node.schema.feature_levels import REGIONS_LEVEL
 
 PLAN: Final = "plan"
 HISTORY_PAGE: Final = "history.page"

@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (
     AgreementNeeded,

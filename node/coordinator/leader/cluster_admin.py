@@ -6,7 +6,8 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from node.caller import Caller
+from node.authorization.caller import Caller
+from node.authorization.tenants import key_of, name_of, own_tenant
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.command_log import CommandLog
 from node.coordinator.replica import Replica
@@ -25,8 +26,7 @@ from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.feature_levels import level_support
 from node.coordinator.state.resources.vault import RowKind
 from node.errors import RequestInvalid
-from node.feature_levels import CLASSIFICATION_LEVEL, COST_LEVEL
-from node.tenants import key_of, name_of, own_tenant
+from node.schema.feature_levels import CLASSIFICATION_LEVEL, COST_LEVEL
 
 TOKEN_SECRET_BYTES: Final = 20  # 160 bits: unguessable, but short enough to type.
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any, Final, Protocol
 
-from node.caller import ANY_EPOCH, Caller, current_caller, resolve_actor
+from node.authorization.caller import ANY_EPOCH, Caller, current_caller, resolve_actor
 from node.coordinator.leader.pending_call import PendingCall, refusal_error
 from node.coordinator.leader.proposer import ProposalLog, Proposer, to_client_error
 from node.coordinator.replica import Replica
@@ -17,7 +17,7 @@ from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.feature_levels import level_not_reached_error
 from node.coordinator.state.state import State
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.feature_levels import EXTENDED_FIELDS_LEVEL
+from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL
 from raft.errors import RaftError
 
 SHARED_DATA_TEXT: Final = (

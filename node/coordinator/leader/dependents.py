@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.definition_cache import DefinitionCache
 from node.coordinator.engine import INLINE_SUFFIX
 from node.coordinator.leader.chunked_scan import scan_in_chunks
@@ -23,9 +24,8 @@ from node.coordinator.replica import Replica
 from node.coordinator.state.references import Reference, row_references
 from node.coordinator.state.resources.connections import connection_in, types_in
 from node.errors import Conflict
-from node.json_fields import Count, Doc
 from node.language.v2.expressions.templates import StepData
-from node.tenants import key_of, name_of
+from node.schema.json_fields import Count, Doc
 
 dependents_listed_max: Final = 1000
 """The maximum number of dependents in a response. The rest are only counted."""

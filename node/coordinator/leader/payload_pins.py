@@ -13,7 +13,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadView
 from node.coordinator.state.retention_rules import unretained_payloads
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import HASH_BYTES, PayloadManifest
 
 _PAYLOAD_SCAN_SLICE: Final = 20_000  # Unreferenced payloads checked at once, in about 3 ms.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run.lifecycle.business_keys import KEY_IN_USE
 from node.coordinator.run.lifecycle.keyed_signals import NO_RECEIVER, RECEIVER_CHANGED
 from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted

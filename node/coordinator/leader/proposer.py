@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from node.caller import Caller, LoggedCaller
+from node.authorization.caller import Caller, LoggedCaller
 from node.coordinator.clock import ClusterClock
 from node.coordinator.loop_share import SLICE_UNITS, LoopShare
 from node.coordinator.run import commands as c

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.errors import ThaiyyalError
 
 log = logging.getLogger(__name__)

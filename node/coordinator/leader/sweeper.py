@@ -6,8 +6,6 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from node.beat import until_beat
-from node.clocks import RECHECK_S
 from node.coordinator.leader.leadership import Leadership
 from node.coordinator.leader.reads.cleanup_views import cleanup_problem
 from node.coordinator.leader.reads.views import IsRunning, status_of
@@ -20,6 +18,8 @@ from node.coordinator.replica import Replica
 from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.executions.scopes import has_next_step
 from node.coordinator.state.store.stores import Stores
+from node.system.beat import until_beat
+from node.system.clocks import RECHECK_S
 
 log = logging.getLogger(__name__)
 

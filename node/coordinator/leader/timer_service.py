@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from node.clocks import RECHECK_S
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.leader.timer_wheel import TimerWheel
 from node.coordinator.run import commands as c
 from node.coordinator.state.timers import ROW_TIMER, TimerSet
+from node.system.clocks import RECHECK_S
 
 CLOCK_STEP_S: Final = 0.001
 """How early the event loop may wake up. Without this margin, it would spin until its clock advances."""

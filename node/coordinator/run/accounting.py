@@ -12,8 +12,8 @@ from node.coordinator.state.cost.usage import add_usage, decode_usage, encode_us
 from node.coordinator.state.executions.execution import Attempt, Execution, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import size_of
-from node.feature_levels import COST_LEVEL
 from node.language.messages import AttemptOccupancy, Usage
+from node.schema.feature_levels import COST_LEVEL
 
 _NOTHING: Final = Usage()
 

@@ -14,7 +14,7 @@ from hashlib import sha256
 from struct import Struct
 from typing import Any, Final
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.coordinator.run.commands.starts import Start
 from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.state.audit.audit_chain import AuditChain, AuditRow

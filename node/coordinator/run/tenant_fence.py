@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.authorization.tenants import name_of
 from node.coordinator.run.commands.change_requests import ClaimChangeRequest
 from node.coordinator.run.commands.executions import TimerFired
 from node.coordinator.run.commands.interventions import Intervene
@@ -26,7 +27,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import WrongPartition
-from node.tenants import name_of
 
 
 def _of_execution(state: State, id: str) -> str | None:

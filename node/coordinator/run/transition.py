@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Final
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.coordinator.run.recordings.recorded_events import LATER, LookupKind, RecordedEvent
 from node.coordinator.run.recordings.recorder import Recorder
 from node.coordinator.run.rule_observer import RuleObserver

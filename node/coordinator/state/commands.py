@@ -26,8 +26,8 @@ from typing import Any, ClassVar, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from node.caller import LoggedCaller
-from node.feature_levels import BASE_LEVEL
+from node.authorization.caller import LoggedCaller
+from node.schema.feature_levels import BASE_LEVEL
 
 
 class AuditDescription(NamedTuple):

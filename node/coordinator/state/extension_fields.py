@@ -12,7 +12,7 @@ from typing import Final
 from node.coordinator.state.executions.execution import Gate
 from node.coordinator.state.executions.scopes import paused_attempts_of
 from node.coordinator.state.state import State
-from node.sites import has_site
+from node.identity.sites import has_site
 
 _IS_IN_USE: Final[Mapping[str, Callable[[State], bool]]] = {
     "breakpoints": lambda state: any(any(paused_attempts_of(x)) for x in state.executions.awake.values()),

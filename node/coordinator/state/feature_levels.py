@@ -8,7 +8,7 @@ The level is replicated and never decreases. A version that does not support it 
 
 A release that needs a new level increases it by one. New commands do so automatically (`Schema.level`). For new fields
 and rules, raise `LEVEL` and check `State.level` before using them. Name the level in
-node/feature_levels.py. See docs/internals/adr/0011-versions-and-upgrades.md. This module is pure.
+node/schema/feature_levels.py. See docs/internals/adr/0011-versions-and-upgrades.md. This module is pure.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import BASE_LEVEL
 
 LEVEL: Final = 21
-"""The highest feature level that any field or rule requires. node/feature_levels.py describes each level."""
+"""The highest feature level that any field or rule requires. node/schema/feature_levels.py describes each level."""
 
 
 class LevelUnknown(ThaiyyalError):

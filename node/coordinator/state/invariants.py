@@ -31,7 +31,7 @@ from node.coordinator.state.executions.sleep import SleepGroup, group_of, is_onl
 from node.coordinator.state.flow_control.breakers import ParkedAttempt
 from node.coordinator.state.flow_control.slots import SlotIndex
 from node.coordinator.state.state import ExecutionIndex, State, executions_without_next_step, index_all_slots
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def check_invariants(state: State) -> None:

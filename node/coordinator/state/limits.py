@@ -19,7 +19,7 @@ from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.resources.payloads import PayloadLimits
 from node.coordinator.state.resources.vault import VaultLimits
-from node.feature_levels import CLASSIFICATION_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import CLASSIFICATION_LEVEL, LEVEL_0_24
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):

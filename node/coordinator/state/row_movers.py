@@ -18,9 +18,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from node.authorization.tenants import name_of
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Columns, TableMover
-from node.tenants import name_of
 
 PAGE_KEYS: Final = 1000
 """The number of keys that a scan examines before it lets the event loop run."""

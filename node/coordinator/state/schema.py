@@ -35,7 +35,7 @@ from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.state import DEFINITIONS, LEVEL, PAUSE, PAUSED_QUEUES, State
 from node.coordinator.state.tables import SingleRowTable, Table
-from node.feature_levels import BASE_LEVEL
+from node.schema.feature_levels import BASE_LEVEL
 
 Tables = Sequence[Table[Any] | SingleRowTable]
 

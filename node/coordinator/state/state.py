@@ -54,8 +54,8 @@ from node.coordinator.state.tables import (
     TableOwner,
     encode,
 )
-from node.feature_levels import BASE_LEVEL, LEVEL_0_23
 from node.language.messages import ControlPlan
+from node.schema.feature_levels import BASE_LEVEL, LEVEL_0_23
 
 
 class StoredDefinition(Struct):

@@ -1,7 +1,7 @@
 """Analytics on ended executions: SQL, time breakdowns, path analysis, SLOs and exports.
 
 Every node that stores the history converts it to Parquet files, in low-priority processes (ADR 0052). Read `schema.py`
-first, then node/analytics_query.py.
+first, then node/api/shared/analytics_query.py.
 
     row_builders/    pure functions that convert history records into rows
     store/           one node's files: ingestion, compaction, verification and retention

@@ -12,11 +12,11 @@ import msgspec
 from msgspec import Struct
 
 from node import features
-from node.analytics_query import AnalyticsQuery, WithheldValue
+from node.api.shared.analytics_query import AnalyticsQuery, WithheldValue
 from node.errors import Unavailable
 from node.features.analytics import limits
 from node.features.analytics.withheld import withheld_from_query
-from node.json_fields import Count, Internal, Timestamp
+from node.schema.json_fields import Count, Internal, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews

@@ -11,7 +11,6 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, msgpack
 from msgspec.structs import replace
 
-from node.analytics_query import DataGap, Freshness
 from node.api.call import Call
 from node.api.partition_routing import PARTITION_HEADER
 from node.api.router import Route
@@ -21,6 +20,7 @@ from node.api.shared.analytics import (
     tenant_scope_of,
     with_other_partitions,
 )
+from node.api.shared.analytics_query import DataGap, Freshness
 from node.api.shared.partitions import RESPONSE_S, UnavailablePartitions, gather_partitions
 from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION
@@ -45,7 +45,16 @@ from node.features.analytics.schema import TABLES, TableSchema
 from node.features.analytics.slos.api import delete_slo, get_slo, list_slos, put_slo  # noqa: F401
 from node.features.analytics.sql_response import SqlResponse
 from node.features.analytics.store.catalog import DamagedFile
-from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, OmitIfEmpty, Timestamp, from_fields
+from node.schema.json_fields import (
+    Count,
+    Doc,
+    Envelope,
+    Flattened,
+    NullIfEmpty,
+    OmitIfEmpty,
+    Timestamp,
+    from_fields,
+)
 
 _WORKFLOWS_MAX: Final = 1000
 

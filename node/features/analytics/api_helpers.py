@@ -14,8 +14,8 @@ from node.api.shared.times import parse_time_parameter
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.schema import DAY_S, LOG_PREFIX
-from node.json_fields import Doc
 from node.language.durations import DurationInvalid, parse_duration_or_days
+from node.schema.json_fields import Doc
 
 TAG: Final = "analytics"
 DEFAULT_PERIOD_S: Final = 7.0 * DAY_S

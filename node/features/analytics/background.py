@@ -9,9 +9,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from node.analytics_query import AnalyticsQuery, AnalyticsResult, TenantScope
 from node.api.shared.analytics import AnalyticsQueryService
-from node.beat import until_beat
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsResult, TenantScope
 from node.cluster.background import NodeContext
 from node.features.analytics.exchange.log_replicator import ImportedLogReplicator
 from node.features.analytics.process.supervisor import IDLE_S
@@ -19,6 +18,7 @@ from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.slos.monitor import SloMonitor
 from node.features.analytics.step import AnalyticsStepHandler
 from node.features.analytics.tenant_transfer import TenantTransfer
+from node.system.beat import until_beat
 
 
 class AnalyticsService(AnalyticsQueryService):

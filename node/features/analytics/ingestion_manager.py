@@ -19,13 +19,12 @@ from typing import Any, Final, get_args
 
 import msgspec
 
-from node.analytics_query import DataGap
-from node.beat import until_beat
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.sqlite import StoreDamaged
-from node.coordinator.interface.stores import MOVED_HISTORY
+from node.api.shared.analytics_query import DataGap
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
+from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError, Unavailable
-from node.failure import deserialize_error
+from node.errors.serialization import deserialize_error
 from node.features.analytics import limits
 from node.features.analytics.process.messages import INGESTER, IngesterRequest
 from node.features.analytics.process.supervisor import IDLE_S, AnalyticsProcess, work_folder
@@ -33,6 +32,7 @@ from node.features.analytics.store import jobs
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.jobs import IngesterContext, IngesterJob, IngesterResult
 from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER, tenant_folder
+from node.system.beat import until_beat
 from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)

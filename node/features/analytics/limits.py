@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node import analytics_query
+from node.api.shared import analytics_query
 
 MIB: Final = 1024 * 1024
 NARROW_QUERY_HINT: Final = (

@@ -19,10 +19,9 @@ from typing import IO, Final, Literal
 import msgspec
 from msgspec import Struct
 
-from node.analytics_query import DataGap
-from node.beat import until_beat
+from node.api.shared.analytics_query import DataGap
 from node.cluster.background import NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import NotFound, StorageFull, ThaiyyalError, Unavailable
 from node.features.analytics.ingestion_manager import IngestionManager
 from node.features.analytics.process.supervisor import work_folder
@@ -32,6 +31,7 @@ from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.coverage import TableCoverage, merge_coverage
 from node.features.analytics.store.parts import PartName, TablePart
 from node.peers import PeerRpc
+from node.system.beat import until_beat
 from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)

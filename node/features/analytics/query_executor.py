@@ -16,12 +16,19 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from node.analytics_query import BEHIND, CATCHING_UP, AnalyticsQuery, DataGap, Freshness, TenantScope
-from node.caller import current_caller
+from node.api.shared.analytics_query import (
+    BEHIND,
+    CATCHING_UP,
+    AnalyticsQuery,
+    DataGap,
+    Freshness,
+    TenantScope,
+)
+from node.authorization.caller import current_caller
 from node.cluster.background import NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import Forbidden, ThaiyyalError, Unavailable
-from node.failure import deserialize_error
+from node.errors.serialization import deserialize_error
 from node.features.analytics.ingestion_manager import IngestionManager
 from node.features.analytics.part_replicator import PartReplicator
 from node.features.analytics.process.messages import JobResponse, ReaderRequest, ReaderResult

@@ -13,7 +13,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
-from node.analytics_query import (
+from node.api.shared.analytics import TOTALS_METHOD
+from node.api.shared.analytics_query import (
     BEHIND,
     AnalyticsQuery,
     AnalyticsResult,
@@ -21,7 +22,6 @@ from node.analytics_query import (
     TenantScope,
     result_type_of,
 )
-from node.api.shared.analytics import TOTALS_METHOD
 from node.cluster.background import NodeContext
 from node.errors import OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits

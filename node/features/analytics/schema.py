@@ -10,7 +10,7 @@ from typing import Annotated, Final, NamedTuple, get_args, get_type_hints
 
 from msgspec import Struct
 
-from node.json_fields import Internal
+from node.schema.json_fields import Internal
 
 Text = Annotated[str, "VARCHAR"]
 TextOrNull = Annotated[str | None, "VARCHAR"]

@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Raw, Struct
 
-from node.analytics_query import AnalyticsResult, Freshness, WithheldValue
+from node.api.shared.analytics_query import AnalyticsResult, Freshness, WithheldValue
 from node.features.analytics.analytics_queries import SqlResult
-from node.json_fields import Doc, Flattened, Schema, schema_name
+from node.schema.json_fields import Doc, Flattened, Schema, schema_name
 
 
 class SqlColumn(Struct, frozen=True):

@@ -20,15 +20,15 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from node.analytics_query import TenantScope
 from node.api.responses.json_types import render
+from node.api.shared.analytics_query import TenantScope
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission
 from node.authorization.policies import load_policies
 from node.authorization.step_evaluator import StepPrincipal, default_decision, denial_reason
 from node.authorization.step_schema import actions_of
-from node.caller import acting_as
 from node.cluster.rpc.leader_client import LeaderClient
-from node.coordinator.interface.access import ALL
+from node.coordinator.state.auth.rbac import ALL
 from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.analytics_queries import Params, Select

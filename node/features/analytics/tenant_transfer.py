@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 
 from node.cluster.background import NodeContext
 from node.cluster.rpc.wire import decoded
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import NotLeader, RequestInvalid, StorageFull, ThaiyyalError, Unavailable
 from node.features.analytics.exchange.log_replicator import ImportedLogReplicator, is_majority
 from node.features.analytics.exchange.state import IMPORTED_LOGS

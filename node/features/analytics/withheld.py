@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from node.analytics_query import AnalyticsTables, WithheldValue
+from node.api.shared.analytics_query import AnalyticsTables, WithheldValue
 from node.features.analytics.schema import INPUT_HASH_COLUMN
 
 WITHHELD_MAX: Final = 10

@@ -35,7 +35,6 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
 )
-from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.features.backup.cluster_stream import ClusterBackup
 from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
 from node.features.backup.next_writes import PendingWrites
@@ -47,8 +46,9 @@ from node.features.backup.queries import (
     ResumeClusterMutation,
 )
 from node.features.triggers.runs.after_restore import PendingPeriod
-from node.json_fields import Doc, Envelope, TimeText
-from node.pages import Page
+from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23, LEVEL_0_24
+from node.schema.json_fields import Doc, Envelope, TimeText
+from node.schema.pages import Page
 from thaiyyal.api.backup import FAILURE_MARK, KEYS_HEADER
 
 TAG: Final = "cluster"

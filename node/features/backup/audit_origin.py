@@ -14,10 +14,10 @@ from typing import Literal
 import msgspec
 
 from node.api.auth.local_access import local_subject
-from node.caller import LoggedCaller
-from node.coordinator.interface.audit import CLUSTER, DONE, ReportedCall
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.state import State
+from node.authorization.caller import LoggedCaller
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
+from node.coordinator.state.state import State
 
 
 def origin_audit_command(

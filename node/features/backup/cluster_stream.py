@@ -18,7 +18,7 @@ import msgspec
 
 from node.api.call import Call
 from node.api.responses.problems import invalid_query
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION, Directory, TenantPlacement
 from node.errors import Overloaded, ThaiyyalError, Unavailable
 from node.features.backup.format import BACKUP_MAGIC, KEY_FILE_MAGIC, BackupDecoder, BackupPart

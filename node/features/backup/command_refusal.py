@@ -16,12 +16,12 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import partition_dir, read_directory
-from node.coordinator.interface.audit import CLUSTER, DONE, ReportedCall
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.leader import ApplyFailed
+from node.coordinator.replica import ApplyFailed
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
 from node.errors import Conflict, NotFound
 from node.features import schema
 from node.features.backup.partition_recovery import stored_replica

@@ -10,8 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.state import Stage, State, scopes_of
+from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 
 _COMMANDS_PER_BATCH: Final = 1000  # about 200 bytes each, so they fit in one log entry
 

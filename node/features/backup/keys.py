@@ -17,9 +17,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import Frame
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.state import State
+from node.coordinator.state.store.copies import Frame
+from node.coordinator.state.tables import encode
 from node.features.backup.format import KEY_FILE_MAGIC, BackupDecoder, BackupHeader, BackupInvalid
 from node.values.class_keys import derive_key_part
 from node.values.classified_format import ROW_BYTES, encode_classes, merge_classes

@@ -7,9 +7,11 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.state import Execution, Gate, Stage, State, scopes_of
-from node.json_fields import Doc, NullIfEmpty, Timestamp
+from node.coordinator.state.executions.execution import Execution, Gate, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
+from node.schema.json_fields import Doc, NullIfEmpty, Timestamp
 
 
 class PendingWrites(Struct, frozen=True, array_like=True):

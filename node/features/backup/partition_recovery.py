@@ -22,13 +22,13 @@ from node.cluster.partitions.local import (
     read_directory,
     write_directory,
 )
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.leader import Replica
-from node.coordinator.interface.runtime import ClusterClock, Settings, SystemClock
-from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import Stores
+from node.coordinator.clock import ClusterClock, SystemClock
+from node.coordinator.replica import Replica
+from node.coordinator.run import commands as c
+from node.coordinator.settings import Settings
+from node.coordinator.state.state import State
+from node.coordinator.state.store.stores import Stores
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_24
 from node.features import schema
 from node.features.backup.audit_origin import origin_audit_command
 from node.features.backup.in_doubt import encode_batches, lost_write_commands
@@ -39,8 +39,9 @@ from node.features.partitions.recovery.staging import mark_staged, move_aside, r
 from node.features.partitions.recovery.state import RestoreDirectory, settle_commands
 from node.identity.chain_signatures import audit_id_of
 from node.identity.identity import load_identity
-from node.site_file import load_site
-from node.sites import NO_SITE
+from node.identity.site_file import load_site
+from node.identity.sites import NO_SITE
+from node.schema.feature_levels import LEVEL_0_24
 from raft.files import DirectoryLock
 from raft.offline import LogUnsuitable, OfflineLog
 from raft.recovery import load_or_create_node_id

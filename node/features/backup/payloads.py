@@ -10,8 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from node.cluster.payloads.store import ObjectStore
-from node.coordinator.interface.resources import PayloadRow
-from node.coordinator.interface.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.resources.payloads import PayloadRow
 from node.errors import Unavailable
 from node.values.references import object_path, split_hashes
 

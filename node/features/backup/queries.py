@@ -13,11 +13,11 @@ from node.errors import Conflict
 from node.features.backup.next_writes import PendingWrites, pending_writes_of
 from node.features.backup.state import ResumeCluster
 from node.features.triggers.runs.after_restore import PendingPeriod, pending_period_of, schedule_keys
-from node.json_fields import Timestamp
-from node.pages import Page
+from node.schema.json_fields import Timestamp
+from node.schema.pages import Page
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _EXAMINED_MAX: Final = 20_000  # executions for one page, in about a second
 _SLICE: Final = 200

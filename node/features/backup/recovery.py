@@ -16,10 +16,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.members import Trust
-from node.coordinator.interface.sqlite import StoreCorrupt
-from node.coordinator.interface.state import State
+from node.coordinator.run import commands as c
+from node.coordinator.state.cluster.trust import Trust
+from node.coordinator.state.state import State
+from node.coordinator.state.store.sqlite import StoreCorrupt
 from node.features import background_services
 from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id
 from node.features.backup.in_doubt import encode_batches, lost_write_commands
@@ -32,8 +32,8 @@ from node.features.backup.partition_recovery import (
 )
 from node.features.backup.suspension import CredentialCounts, suspension_commands
 from node.features.partitions.directory.state import directory_of
-from node.site_file import load_site, save_site
-from node.sites import NO_SITE
+from node.identity.site_file import load_site, save_site
+from node.identity.sites import NO_SITE
 from raft.errors import JournalDamaged, LogWentBack, NodeIdDamaged, SnapshotDamaged
 from raft.files import DirectoryLock
 from raft.offline import LogStatus, LogUnsuitable, OfflineLog

@@ -26,18 +26,17 @@ from msgspec.structs import asdict
 from node.cluster.background import StepLogArchive
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.partitions.local import read_directory
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.sqlite import StoreDamaged
-from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import (
+from node.coordinator.run import commands as c
+from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.state import State
+from node.coordinator.state.store.copies import (
     HISTORY_FORMATS_READ,
     LIVE_FORMATS_READ,
-    check_invariants,
     install_history,
     install_live,
     live_chunks,
 )
-from node.disk import sync_path
+from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError
 from node.features import background_services, schema
 from node.features.backup.audit_origin import origin_audit_command
@@ -63,6 +62,7 @@ from node.features.partitions.recovery.settlement import TenantCopies, copies_in
 from node.features.partitions.recovery.staging import mark_staged, staged_dir
 from node.features.partitions.recovery.state import settle_commands
 from node.identity.chain_signatures import audit_id_of
+from node.system.disk import sync_path
 from raft.files import DirectoryLock
 from raft.offline import bootstrap_from_snapshot, mark_complete, mark_incomplete
 from raft.recovery import load_or_create_node_id

@@ -7,14 +7,17 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.executions import operation_entry
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import Transition, terminate
-from node.coordinator.interface.state import CommandResponse, Execution
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUME_AFTER_RESTORE_LEVEL
+from node.coordinator.run.interventions.operator_actions import terminate
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.refusal import Refusal
 from node.features.triggers.runs.after_restore import skip_periods
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUME_AFTER_RESTORE_LEVEL
 
 
 class PauseAfterRestore(InternalCommand, frozen=True, tag=132):

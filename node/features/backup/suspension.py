@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from node.coordinator.interface.access import API_TOKENS, GRANTS
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import Frame
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.run import commands as c
+from node.coordinator.state.auth.access import API_TOKENS
+from node.coordinator.state.auth.rbac import GRANTS
+from node.coordinator.state.state import State
+from node.coordinator.state.store.copies import Frame
 from node.features.backup.state import PauseAfterRestore, SuspendAccess
+from node.schema.feature_levels import LEVEL_0_24
 
 
 @dataclass(slots=True)

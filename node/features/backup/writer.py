@@ -19,9 +19,9 @@ from importlib.metadata import version
 from typing import IO, Any, Final
 from weakref import WeakSet
 
-from node.coordinator.interface.commands import CountNodeTime
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import HISTORY_FORMAT, LIVE_FORMAT, Frame, StoreCopy
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.run.commands import CountNodeTime
+from node.coordinator.state.store.copies import HISTORY_FORMAT, LIVE_FORMAT, Frame, StoreCopy
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
 from node.features.audit.storage.reader import AuditLog
 from node.features.backup.audit_segments import FILES_TABLE, BackupAuditSegments

@@ -13,7 +13,7 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import Engine, ForwardingEngine
+from node.coordinator.engine import Engine, ForwardingEngine
 from node.features.console import manual
 from node.features.console.files import StaticFile, read_files
 

@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final, Self
 
-from node.beat import until_beat
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.commands import CountNodeTime
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.usage import COUNT_EVERY_S
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.run.commands import CountNodeTime
+from node.coordinator.state.cost.node_time import COUNT_EVERY_S
 from node.errors import ThaiyyalError
-from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.monitor import BudgetMonitor
+from node.schema.feature_levels import COST_LEVEL
+from node.system.beat import until_beat
 
 CHECK_EVERY_S: Final = 10.0
 

@@ -6,7 +6,7 @@ import re
 from datetime import date
 from typing import Annotated, Final
 
-from node.json_fields import Convert, Schema
+from node.schema.json_fields import Convert, Schema
 
 _EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 

@@ -22,22 +22,15 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.usage import (
-    NodeTimeKey,
-    Quantities,
-    UsageKey,
-    UsageRow,
-    kind_of,
-    labels_in,
-    labels_text,
-)
+from node.coordinator.state.cost.node_time import NodeTimeKey, labels_in, labels_text
+from node.coordinator.state.cost.usage import Quantities, UsageKey, UsageRow, kind_of
 from node.features.cost.money import BILLIONTHS_PER_UNIT, allocate_proportionally, to_decimal
 from node.features.cost.prices.price_list import PriceLookup, Prices, price_list_of
+from node.identity.sites import user_labels
 from node.language.policies.resources import CPU, MEMORY, NODES, SLOTS
-from node.sites import user_labels
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import State
+    from node.coordinator.state.state import State
 
 HOUR_S: Final = 3600
 CHUNK_ROWS: Final = 200

@@ -41,8 +41,8 @@ from node.features.dead_letters.views import (
     DeadLetterKind,
     DeadLetterView,
 )
-from node.json_fields import Doc, Envelope, from_fields
-from node.pages import Page
+from node.schema.json_fields import Doc, Envelope, from_fields
+from node.schema.pages import Page
 
 TAG: Final = "dead letters"
 TAG_ABOUT: Final = "Steps that failed permanently and wait to be redriven, resolved or purged"

@@ -16,15 +16,19 @@ from msgspec.structs import replace
 
 from node.api.shared.writes.repeated import RetryCheck, check_edited_input
 from node.api.shared.writes.report import report_writes
-from node.caller import masked_reads
+from node.authorization.caller import masked_reads
+from node.authorization.tenants import may_see
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
-from node.coordinator.interface.commands import CHANGED, Wrapped, as_intervention
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import DeadLetter, EntryKind, letter_id, number_of
-from node.coordinator.interface.extensions import is_retained
-from node.coordinator.interface.leader_extensions import check_replacement_value
-from node.coordinator.interface.rules import belongs_to, is_loop, why_writes_would_repeat
-from node.coordinator.interface.views import ExecutionView
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.operations.replacement_values import check_replacement_value
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.interventions import CHANGED, Wrapped, as_intervention
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import belongs_to
+from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id, number_of
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.retention_rules import is_retained
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.dead_letters.views import (
     SHOWN_CHARS_MAX,
@@ -40,12 +44,11 @@ from node.features.dead_letters.views import (
     dead_letter_view,
     matches,
 )
-from node.pages import Page
-from node.tenants import may_see
+from node.schema.pages import Page
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 SAMPLE_SIZE: Final = 5
 """The number of dead letters that a dry run shows."""

@@ -8,21 +8,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.responses.common_types import ErrorJson
-from node.coordinator.interface.executions import DeadLetter, Program, letter_id
-from node.coordinator.interface.rules import (
-    LOOP_HAS_WRITTEN,
-    belongs_to,
-    child_link,
-    is_loop,
-    leaves_doubt,
-    loop_has_written,
-    why_not_resolvable,
-    would_repeat,
-)
-from node.coordinator.interface.state import Attempt, Execution, ReadyAttempt, State, scope_at
-from node.coordinator.interface.tasks import inputs_of, purge_effect
-from node.coordinator.interface.views import WriteView
-from node.json_fields import (
+from node.coordinator.leader.reads.cleanup_views import purge_effect
+from node.coordinator.leader.workers.task_builder import inputs_of
+from node.coordinator.operations import WriteView
+from node.coordinator.run.retries.dead_letters import why_not_resolvable
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
+from node.coordinator.run.retries.loop_progress import LOOP_HAS_WRITTEN, is_loop, would_repeat
+from node.coordinator.run.retries.retry_tracking import belongs_to, child_link
+from node.coordinator.run.retries.revival import loop_has_written
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
+from node.schema.json_fields import (
     After,
     Convert,
     Count,

@@ -25,7 +25,7 @@ from node.features.graphql.resolver.messages import GraphqlResult
 from node.features.graphql.responses import encode_response
 from node.features.graphql.sockets import socket_for
 from node.features.graphql.sse import EVENT_STREAM, stream_of
-from node.json_fields import Doc, JsonName
+from node.schema.json_fields import Doc, JsonName
 
 # re-exported so that route discovery finds them
 __all__ = [

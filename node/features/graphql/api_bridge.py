@@ -27,10 +27,9 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import ApiServer
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission
-from node.caller import acting_as
 from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable
-from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.background import GraphqlResolverService
 from node.features.graphql.cursors import cursor_of, log_name
 from node.features.graphql.queries import PollChanges
@@ -43,6 +42,7 @@ from node.features.graphql.resolver.messages import (
     OperationRequest,
     SubscriptionSpec,
 )
+from node.schema.feature_levels import GRAPHQL_LEVEL
 
 _PATH_PARAMETER: Final = re.compile(r"\{(\w+)\}")
 # for the trace span of a mutation

@@ -14,7 +14,7 @@ from typing import Any, Final, Self
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import Unavailable
 from node.features.graphql.resolver import limits
 from node.features.graphql.resolver.messages import (
@@ -30,13 +30,13 @@ from node.features.graphql.resolver.messages import (
     SubscriptionSpec,
     ToProcess,
 )
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperProcess,
 )
-from node.job_limit import JobLimit
+from node.supervision.job_limit import JobLimit
 
 log = logging.getLogger(__name__)
 

@@ -21,10 +21,10 @@ from msgspec.structs import replace
 
 from node.api.call import Call
 from node.api.server import ApiServer
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission, permits
-from node.caller import acting_as
 from node.cluster.payloads.masking import recorded_reads
-from node.coordinator.interface.authorization import caller_cache_key
+from node.coordinator.leader.security.authorization_context import caller_cache_key
 from node.errors import Forbidden, ThaiyyalError, Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge, get_changes_cursor
 from node.features.graphql.background import GraphqlResolverService

@@ -17,9 +17,8 @@ from node.api.requests.bodies import json_kind
 from node.api.responses.event_streams import check_stream_capacity
 from node.api.responses.problems import ApiError, problem_object
 from node.api.responses.replies import AnyReply, Reply, StreamReply
-from node.caller import masked_reads
+from node.authorization.caller import masked_reads
 from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
-from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql import execution_streams
 from node.features.graphql.api_bridge import GraphqlApiBridge, inner_call
 from node.features.graphql.background import GraphqlJobLimit, GraphqlResolverService
@@ -37,6 +36,7 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.responses import GraphqlRejection, SubscriptionMessage, rejection_for
 from node.features.graphql.state import id_of, unknown_document_message
+from node.schema.feature_levels import GRAPHQL_LEVEL
 
 REAUTHENTICATE_S: Final = 2.0
 """The interval at which a subscriber's access is checked again.

@@ -21,7 +21,6 @@ from node.api.router import Route
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import GRAPHQL_LEVEL
 from node.features.graphql.api_bridge import GraphqlApiBridge
 from node.features.graphql.background import GraphqlJobLimit
 from node.features.graphql.queries import (
@@ -32,8 +31,9 @@ from node.features.graphql.queries import (
 )
 from node.features.graphql.resolver.messages import GraphqlJob, JobDone
 from node.features.graphql.state import PREFIX, TrustedDocument, id_of
-from node.json_fields import Count, Doc, Envelope, OmitIfNone, Timestamp, from_fields, schema_name
-from node.pages import Page
+from node.schema.feature_levels import GRAPHQL_LEVEL
+from node.schema.json_fields import Count, Doc, Envelope, OmitIfNone, Timestamp, from_fields, schema_name
+from node.schema.pages import Page
 
 
 class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):

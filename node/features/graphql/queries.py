@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from node.authorization.caller import resolve_actor
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import resolve_actor
+from node.authorization.tenants import key_of, name_of, own_tenant
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.executions import letter_id
-from node.coordinator.interface.leader import FeedPiece
+from node.coordinator.change_feed import FeedPiece
+from node.coordinator.state.executions.deadletters import letter_id
 from node.errors import NotFound
 from node.features.graphql import state
 from node.features.graphql.state import DOCUMENTS, TrustedDocument, id_of
-from node.tenants import key_of, name_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 EXECUTIONS: Final = "executions"
 DEAD_LETTERS: Final = "deadLetters"

@@ -26,7 +26,7 @@ from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, SocketReply
 from node.api.router import Route
-from node.caller import set_caller
+from node.authorization.caller import set_caller
 from node.cluster.payloads.masking import recorded_reads
 from node.errors import Forbidden, OutcomeUnknown, OutsideRegion, Overloaded, ThaiyyalError, Unavailable
 from node.features.graphql.api_bridge import GraphqlApiBridge

@@ -8,9 +8,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
-from node.feature_levels import GRAPHQL_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import GRAPHQL_LEVEL
 
 PREFIX: Final = "sha256:"
 documents_max: Final = 1000

@@ -14,7 +14,7 @@ from node.features.importers.background import ImportService
 from node.features.importers.converters.engines import ENGINES
 from node.features.importers.converters.report import SOURCE_BYTES_MAX
 from node.features.importers.messages import EngineName, Imported, ImportJob
-from node.json_fields import Doc, JsonName
+from node.schema.json_fields import Doc, JsonName
 
 TAG: Final = "workflows"
 

@@ -13,13 +13,13 @@ import msgspec
 from node.cluster.background import BackgroundService, NodeContext
 from node.errors import TooLarge, Unavailable
 from node.features.importers.messages import ImportJob, ImportResponse
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     temporary_helper,
 )
-from node.job_limit import JobLimit
+from node.supervision.job_limit import JobLimit
 
 processes_max: Final = 2
 """Concurrent imports per node."""

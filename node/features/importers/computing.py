@@ -11,7 +11,7 @@ import msgspec
 from node.features.importers.converters.pipeline import import_source
 from node.features.importers.converters.report import NotImportable
 from node.features.importers.messages import ImportJob, ImportResponse
-from node.framing import (
+from node.supervision.framing import (
     read_from_node,
     report_ready,
     write_to_node,

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from node.features.importers.converters.engines import ENGINES
 from node.features.importers.converters.report import ImportedConstruct, ImportPrerequisite
-from node.json_fields import Doc, Schema
+from node.schema.json_fields import Doc, Schema
 
 EngineName = Annotated[str, Schema(enum=list(ENGINES))]
 

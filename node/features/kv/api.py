@@ -36,9 +36,9 @@ from node.features.kv.queries import (
     PutClassifiedKvMutation,
     PutKvMutation,
 )
-from node.json_fields import Doc, Envelope
 from node.language.messages import BUILT_IN_CLASSES
-from node.pages import Page
+from node.schema.json_fields import Doc, Envelope
+from node.schema.pages import Page
 from node.values.classified_inputs import is_mask
 
 TAG: Final = "values"

@@ -10,8 +10,8 @@ from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.problems import invalid_value
 from node.errors import Conflict
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.language.messages import NewDataKey
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.class_keys import ClassEncryptor, ClassKeys, hash_subjects, new_seed
 from node.values.classified_format import DataClasses, KeyScope, merge_classes
 from node.values.data_subjects import SubjectInvalid, normalize_subject, subjects_max

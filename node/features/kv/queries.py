@@ -15,19 +15,19 @@ from msgspec.structs import replace
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
 from node.errors import NotFound
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.kv import state
 from node.features.kv.state import VALUES, KvEntry
-from node.json_fields import After, Doc, JsonName, OmitIfEmpty, Schema, Timestamp, schema_name
 from node.language.messages import NewDataKey, WorkflowClassification
-from node.pages import Page
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
+from node.schema.json_fields import After, Doc, JsonName, OmitIfEmpty, Schema, Timestamp, schema_name
+from node.schema.pages import Page
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import DataClasses, key_scope_of, mask
 from node.values.fields import Plain, Value
 from node.values.references import text_element
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _LIST_MAX: Final = 1000
 

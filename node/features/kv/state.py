@@ -16,18 +16,12 @@ from typing import Final
 from msgspec import Struct
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    Arrival,
-    AuditDescription,
-    Columns,
-    Command,
-    Refusal,
-    RowMover,
-    Rows,
-    Table,
-    Unwatch,
-)
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import Arrival, RowMover, Unwatch
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Columns, Rows, Table
 from node.language.messages import NewDataKey
 from node.values.classified_format import encode_classes, key_scope_of
 from node.values.key_row_format import KeyRow

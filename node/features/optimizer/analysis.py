@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.analytics_query import BEHIND, GAP_REASONS, AnalyticsResult, Freshness, TenantScope
-from node.coordinator.interface.registry import find_registered
-from node.coordinator.interface.resources import StoredWorkflow
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.usage import DAY_S
+from node.api.shared.analytics_query import BEHIND, GAP_REASONS, AnalyticsResult, Freshness, TenantScope
+from node.authorization.tenants import name_of
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.resources.workflows import StoredWorkflow
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader, RequestInvalid, TooLarge, Unavailable
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import rules
 from node.features.optimizer.analytics_queries import (
     FindSuggestions,
@@ -39,11 +39,11 @@ from node.features.optimizer.simulation.queries import nodes_of
 from node.features.optimizer.state import RecordAnalysis, suggestions_row, track_record_of
 from node.features.optimizer.suggestion import HISTORY_DAYS, RuleFinding
 from node.language.runtime.input_digest import EdgeInputUsage
-from node.tenants import name_of
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

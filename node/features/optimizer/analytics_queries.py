@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 from msgspec import Struct, field
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
 from node.features.optimizer.node_offers import NodeOffer
 from node.features.optimizer.simulation.messages import SimulationMember
 from node.features.optimizer.suggestion import RuleFinding

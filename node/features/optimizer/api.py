@@ -24,7 +24,6 @@ from node.api.router import Route
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import queries as q
 from node.features.optimizer import render
 from node.features.optimizer.experiments.planning import DEFAULT_TERMS
@@ -45,6 +44,7 @@ from node.features.workflows.releases.canary_options import (
     CanaryShares,
     parse_canary_options,
 )
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 

@@ -12,20 +12,20 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from node.beat import BEAT_S, until_beat
-from node.caller import acting_as
+from node.authorization.caller import acting_as
+from node.authorization.tenants import name_of
 from node.errors import Conflict, Overloaded, ThaiyyalError, Unavailable
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import analysis
 from node.features.optimizer.experiments import auto_mode
 from node.features.optimizer.experiments.monitor import ExperimentMonitor
 from node.features.optimizer.state import SUGGESTIONS, suggestions_row
-from node.supervisor import report_fault
-from node.tenants import name_of
+from node.schema.feature_levels import OPTIMIZING_LEVEL
+from node.supervision.supervisor import report_fault
+from node.system.beat import BEAT_S, until_beat
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.leader_extensions import placement_allows
+from node.coordinator.leader.scheduling.placement import placement_allows
 from node.language.messages import ResourceSize, StepPolicy
 from node.language.policies.policy import required_labels
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import State
+    from node.coordinator.state.state import State
 
 offers_max: Final = 200
 """The maximum number of distinct offers. Above it, the rules receive none."""
@@ -51,7 +51,7 @@ class NodeOffer(Struct, frozen=True):
 
 def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
     """Return one offer for each group of identical members."""
-    from node.coordinator.interface.usage import DAY_S
+    from node.coordinator.state.cost.usage import DAY_S
     from node.features.cost.prices.price_list import PriceLookup, price_list_of
 
     chooser, found = PriceLookup(price_list_of(state).prices), dict[str, NodeOffer]()

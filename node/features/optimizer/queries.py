@@ -10,15 +10,16 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import DRY_RUN, NODE_SUBJECT, Caller, acting_as, current_caller
+from node.authorization.caller import DRY_RUN, NODE_SUBJECT, Caller, acting_as, current_caller
+from node.authorization.tenants import key_of, name_of, own_tenant
 from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
-from node.coordinator.interface.leader import refusal_error
-from node.coordinator.interface.registry import find_registered
-from node.coordinator.interface.resources import ReleaseTerms
-from node.coordinator.interface.state import CommandRefused
-from node.coordinator.interface.tables import Refusal, encode
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import ReleaseTerms
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, Problem, RequestInvalid, ThaiyyalError, Unavailable
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import lifecycle, rows, state
 from node.features.optimizer.analysis import AnalyticsTablesUnavailable, fetch_traffic
 from node.features.optimizer.experiments import planning, round_outcomes
@@ -37,11 +38,11 @@ from node.features.optimizer.views import (
     suggestions_view,
     unavailable_reason,
 )
-from node.tenants import key_of, name_of, own_tenant
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 METHOD: Final = "engine.optimizing"
 look_s_max: Final = 300.0

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Raw
 
-from node.analytics_query import AnalyticsResult
+from node.api.shared.analytics_query import AnalyticsResult
 from node.errors import Conflict
 from node.features.optimizer import responses
 from node.features.optimizer.analysis import EXECUTIONS_MIN
@@ -21,9 +21,9 @@ from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, SuggestionOutcome
 from node.features.optimizer.simulation.messages import SimulationResult
 from node.features.optimizer.suggestion import DefinitionEdit
 from node.features.optimizer.views import ExperimentView, SuggestionsView, SuggestionView
-from node.json_fields import from_fields
 from node.language.versions.difference import change_to_json, diff_definitions
 from node.language.versions.layout import as_json, parse_tree
+from node.schema.json_fields import from_fields
 
 _DAY_S: Final = 86_400
 _CACHE_ENTRIES_MAX: Final = 200

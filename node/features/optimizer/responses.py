@@ -7,8 +7,8 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Raw, Struct
 
-from node.analytics_query import Freshness
 from node.api.openapi.schema import ANY, TEXT, Json, object_of, ref
+from node.api.shared.analytics_query import Freshness
 from node.features.optimizer.simulation.messages import (
     PredictionRange,
     SimulationStatistics,
@@ -16,7 +16,7 @@ from node.features.optimizer.simulation.messages import (
 )
 from node.features.optimizer.suggestion import OptimizerMetric
 from node.features.optimizer.views import RuleTrackRecordView
-from node.json_fields import (
+from node.schema.json_fields import (
     Count,
     Doc,
     Flattened,

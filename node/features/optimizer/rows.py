@@ -13,12 +13,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from node.caller import Caller
-from node.coordinator.interface.resources import ReleaseTerms
-from node.coordinator.interface.statistics import wilson
-from node.coordinator.interface.tables import Rows
+from node.authorization.caller import Caller
+from node.authorization.tenants import key_of, name_of
+from node.coordinator.prediction.proportions import wilson
+from node.coordinator.state.resources.releases import ReleaseTerms
+from node.coordinator.state.tables import Rows
 from node.features.optimizer.suggestion import HISTORY_DAYS, PredictedImprovement, RuleFinding
-from node.tenants import key_of, name_of
 
 entries_of_workflow_max: Final = 50
 """The most suggestions, decisions and outcomes that one workflow stores, in total.

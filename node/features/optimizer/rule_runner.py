@@ -10,7 +10,7 @@ from typing import Final
 
 import duckdb
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.errors import Unavailable
 from node.features.optimizer import rules
 from node.features.optimizer.analytics_queries import FindSuggestions, RuleResult, rule_s_max

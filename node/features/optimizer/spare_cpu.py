@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node import clocks
+from node.system import clocks
 from node.worker.resource_limits.machine import (
     SELF,
     VERSION_2,

@@ -10,19 +10,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import CanaryRelease, MoveAuthor, StoredWorkflow
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    RowMover,
-    Rows,
-    Table,
-    tenant_in_name,
-)
-from node.feature_levels import OPTIMIZING_LEVEL
+from node.authorization.tenants import name_of
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import CanaryRelease
+from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow
+from node.coordinator.state.row_movers import RowMover, tenant_in_name
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.features.optimizer import lifecycle, rows
 from node.features.optimizer.rows import (
     AnalysisSummary,
@@ -37,7 +33,7 @@ from node.features.optimizer.rows import (
 from node.features.optimizer.suggestion import RuleFinding
 from node.features.workflows.releases import canary_analysis, release_progress
 from node.features.workflows.releases.state import BeginRelease, release_running_message
-from node.tenants import name_of
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 from thaiyyal.api.workflows.names import LIVE
 
 SUGGESTIONS: Final = Table(

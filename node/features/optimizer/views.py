@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
-from node.coordinator.interface.registry import find_registered
-from node.coordinator.interface.resources import SHARE_SCALE
+from node.authorization.tenants import name_of
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.resources.releases import SHARE_SCALE
 from node.errors import ThaiyyalError
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer.analysis import is_stale
 from node.features.optimizer.experiments.delegation import check_auto_mode, delegation_expires_at
 from node.features.optimizer.manager import optimizer_of
@@ -29,12 +29,12 @@ from node.features.optimizer.state import (
     why_not_automatic,
 )
 from node.features.optimizer.suggestion import RuleFinding
-from node.json_fields import After, Count
-from node.tenants import name_of
+from node.schema.feature_levels import OPTIMIZING_LEVEL
+from node.schema.json_fields import After, Count
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class SuggestionView(Struct, frozen=True, array_like=True):

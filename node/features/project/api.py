@@ -12,8 +12,7 @@ from node.api.requests.query_parameters import Cursor, Limit
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.leader_extensions import Dependents
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.leader.dependents import Dependents
 from node.features.project.queries import (
     AssignResourcesMutation,
     ListDependents,
@@ -21,8 +20,9 @@ from node.features.project.queries import (
     ProjectResourceView,
 )
 from node.features.project.state import ResourceOwner
-from node.json_fields import Doc, Envelope
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import Doc, Envelope
+from node.schema.pages import Page
 
 TAG: Final = "projects"
 TAG_ABOUT: Final = "The projects that own resources, and the dependents of a resource"

@@ -9,18 +9,18 @@ from msgspec import Struct
 from node.authorization.evaluator import CLUSTER, TENANT, PolicyResource
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.leader_extensions import Dependents
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.tables import row_references
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.dependents import Dependents
+from node.coordinator.state.references import row_references
 from node.errors import AgreementNeeded, Forbidden, LoginTooOld, NotFound
-from node.feature_levels import LEVEL_0_24
 from node.features.project import state
 from node.features.project.state import OWNERS, ResourceOwner
-from node.json_fields import Doc, schema_name
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import Doc, schema_name
+from node.schema.pages import Page
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _LIST_MAX: Final = 1000
 _EXTRA_PERMISSIONS: Final = {

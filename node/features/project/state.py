@@ -6,17 +6,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    Refusal,
-    RowLimit,
-    RowMover,
-    Rows,
-    Table,
-)
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowLimit, RowMover
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import LEVEL_0_24
 
 project_resources_max: Final = 200_000
 """The limit on resources that have an owner, across all tenants."""

@@ -20,7 +20,7 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import BreakerView, ForcedState, QueueView
+from node.coordinator.operations import BreakerView, ForcedState, QueueView
 from node.errors import Problem
 from node.features.queues.autoscale import Autoscale, AutoscaleWork, WorkerDemand
 from node.features.queues.merging import merge_demands, merge_pools, merge_queues
@@ -32,7 +32,7 @@ from node.features.queues.queries import (
     ListQueues,
     SetQueuePaused,
 )
-from node.json_fields import Doc, Envelope, Schema
+from node.schema.json_fields import Doc, Envelope, Schema
 
 TAG: Final = "executions"
 

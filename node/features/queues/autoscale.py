@@ -8,9 +8,13 @@ from msgspec import Struct
 
 from node.api.openapi.schema import COUNT
 from node.api.shared.partitions import UnavailablePartitions
-from node.coordinator.interface.views import QueueDemand, WaitingByRegion
+from node.coordinator.operations import QueueDemand, WaitingByRegion
 from node.features.queues.pool_demand import PoolDemand, needs_max
-from node.json_fields import (
+from node.identity.sites import site_of, user_labels
+from node.language.messages import ResourceSize
+from node.language.policies.placement import to_policy_fields
+from node.language.policies.resources import amounts_of
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,
@@ -22,10 +26,6 @@ from node.json_fields import (
     Undocumented,
     from_fields,
 )
-from node.language.messages import ResourceSize
-from node.language.policies.placement import to_policy_fields
-from node.language.policies.resources import amounts_of
-from node.sites import site_of, user_labels
 from node.worker.autoscaling.scaler import ScalingCapacity
 
 Amounts = Annotated[

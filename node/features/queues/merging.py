@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from node.coordinator.interface.views import QueueDemand, QueueDemandInRegions, QueueView, QueueViewInRegions
+from node.coordinator.operations import QueueDemand, QueueDemandInRegions, QueueView, QueueViewInRegions
 from node.features.queues.pool_demand import MemberCapacity, PoolDemand, WorkGroup
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY, amounts_of

@@ -14,22 +14,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.scheduling import (
-    BACKLOG_CLEAR_S,
-    NON_PREEMPTIBLE_LABEL,
-    SANDBOX_LABEL,
-    Labels,
-    Worker,
-    node_labels,
-    runners_for_backlog,
-    slots_busy,
-)
-from node.coordinator.interface.state import ReadyAttempt, size_of
+from node.coordinator.leader.scheduling.lanes import NON_PREEMPTIBLE_LABEL, SANDBOX_LABEL, Labels, node_labels
+from node.coordinator.leader.scheduling.queue_demand import BACKLOG_CLEAR_S, runners_for_backlog, slots_busy
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.scopes import size_of
 from node.language.messages import ResourceSize
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 needs_max: Final = 1000
 """Maximum number of groups in one response. Those with the most attempts are included."""

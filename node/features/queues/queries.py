@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.authorization.tenants import may_see
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.views import (
+from node.coordinator.operations import (
     BreakerView,
     ForcedState,
     QueueDemand,
@@ -14,13 +14,13 @@ from node.coordinator.interface.views import (
     QueueView,
     QueueViewInRegions,
 )
+from node.coordinator.run import commands as c
 from node.errors import Conflict, NotFound, Unavailable
 from node.features.queues.pool_demand import PoolDemand, PoolDemandTracker
 from node.features.queues.views import queue_views, with_regional_backlog
-from node.tenants import may_see
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ListQueues(Query[list[QueueView]], frozen=True):

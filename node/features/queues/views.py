@@ -7,9 +7,11 @@ from collections.abc import Iterable
 
 from msgspec.structs import asdict
 
-from node.coordinator.interface.scheduling import DEFAULT_QUEUE, Scheduler, WaitingReason
-from node.coordinator.interface.state import State
-from node.coordinator.interface.views import QueueDemand, QueueDemandInRegions, QueueView, QueueViewInRegions
+from node.coordinator.leader.scheduling.queue_demand import DEFAULT_QUEUE
+from node.coordinator.leader.scheduling.queue_position import WaitingReason
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.operations import QueueDemand, QueueDemandInRegions, QueueView, QueueViewInRegions
+from node.coordinator.state.state import State
 from node.language.policies.regions import REGION
 
 

@@ -16,7 +16,6 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import queries as q
 from node.features.regions.background import RegionService
 from node.features.regions.drain_status import RegionDrainView
@@ -24,6 +23,7 @@ from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.responses import RegionsResponse
 from node.features.regions.rows import drill_s_max, drill_s_min
 from node.language.policies.regions import checked_region
+from node.schema.feature_levels import REGIONS_LEVEL
 
 TAG: Final = "regions"
 TAG_ABOUT: Final = "Inspect and drain regions, and run failover drills."

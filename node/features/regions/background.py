@@ -9,8 +9,8 @@ from typing import Any
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.membership.discovery import DiscoveredPeer
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.state import State
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.state import State
 from node.features import leader_request_types
 from node.features.regions.autopilot.planner import RegionPlanner
 from node.features.regions.autopilot.policy import RegionVoterPolicy

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from node.features.regions.rows import RegionTables, members_in
 from node.features.regions.scheduling.placer import region_placer
-from node.json_fields import Count, Doc, Timestamp, schema_name
+from node.schema.json_fields import Count, Doc, Timestamp, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 @schema_name("RegionDrain")

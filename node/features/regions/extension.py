@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.extensions import CompositeTarget, MemberAdmission
-from node.coordinator.interface.leader_extensions import (
-    PathMeter,
-    PlacementContext,
-    TaskPlacement,
-    WaitExplainer,
-    matching_members,
-)
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.scheduling import AttemptQueuePosition, UnschedulableReason
-from node.coordinator.interface.state import Execution, State
-from node.feature_levels import REGIONS_LEVEL
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, matching_members
+from node.coordinator.leader.scheduling.placement import PlacementContext, TaskPlacement
+from node.coordinator.leader.scheduling.queue_position import AttemptQueuePosition
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
+from node.coordinator.run.extension_points import MemberAdmission
+from node.coordinator.state.auth.target_versions import CompositeTarget
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.path_meter import PathMeter
+from node.coordinator.state.state import State
 from node.features.regions.member_sites import check_member_site
 from node.features.regions.rows import RegionTables
 from node.features.regions.scheduling.placer import RegionPlacer
@@ -23,9 +21,10 @@ from node.features.regions.scheduling.region_latency import (
     with_region_wait,
 )
 from node.features.regions.scheduling.wait_reasons import PREFER_REGION_HINT, why_region_blocks
+from node.identity.sites import site_of
 from node.language.messages import ControlPlan, Usage
 from node.language.policies.regions import REGION
-from node.sites import site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 
 
 class RegionPlacement(TaskPlacement):

@@ -14,13 +14,13 @@ from typing import Annotated, Final, Protocol
 
 import msgspec
 
-from node.beat import until_beat
 from node.cluster.membership.discovery import DiscoveredPeer
 from node.cluster.membership.facts import UnaryRpc
 from node.errors import ThaiyyalError
+from node.identity.sites import site_of
 from node.language.policies.regions import regions_max
 from node.peers.status import PeerConnectionStatus
-from node.sites import site_of
+from node.system.beat import until_beat
 from raft.machine import RaftStatus
 
 log = logging.getLogger(__name__)

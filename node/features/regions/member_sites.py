@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from node.coordinator.interface.members import SITE_REFUSED, ClusterMember
-from node.coordinator.interface.tables import Refusal
+from node.coordinator.state.cluster.members import SITE_REFUSED, ClusterMember
+from node.coordinator.state.refusal import Refusal
+from node.identity.sites import check_site, describe_site_conflict, site_of
 from node.language.policies.regions import regions_max
-from node.sites import check_site, describe_site_conflict, site_of
 
 
 def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMember) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from node.cluster.background import NodeContext
 from node.cluster.membership.discovery import DiscoveredPeer
-from node.sites import site_of
+from node.identity.sites import site_of
 
 
 class PartitionPeers:

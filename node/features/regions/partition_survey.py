@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.wire import decoded
-from node.coordinator.interface.tables import Refusal
+from node.coordinator.state.refusal import Refusal
 from node.errors import Conflict, ThaiyyalError
 from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
@@ -24,7 +24,7 @@ from node.features.regions.drills import safety_checks
 from node.features.regions.rows import Drill, RegionTables, members_in
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 METHOD: Final = "admin.region_in_partition"
 _TIMEOUT_S: Final = 1.5

@@ -6,19 +6,19 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.caller import resolve_actor
+from node.authorization.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.errors import NotFound, Problem, RequestInvalid, Unavailable
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions import state
 from node.features.regions.drain_status import RegionDrainView, drain_view
 from node.features.regions.drills.controller import drill_controller_of
 from node.features.regions.drills.views import DrillView, drill_view
 from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, drill_s_max, drill_s_min
+from node.schema.feature_levels import REGIONS_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class RegionOperations(Struct, frozen=True, array_like=True):

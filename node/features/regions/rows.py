@@ -1,6 +1,6 @@
 """The replicated state of regions: drains, the home region, and failover drills. From feature level 19 on.
 
-A region has no row of its own, and exists as long as a member names it (node/sites.py). All rows here describe the
+A region has no row of its own, and exists as long as a member names it (node/identity/sites.py). All rows here describe the
 cluster's nodes, so backups omit them, like the members.
 
 Field order is the on-disk format, and times are cluster time. `apply` enforces the limits below, so changing one
@@ -15,10 +15,10 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Columns, Rows, SharedRows, Table, TableOwner
-from node.sites import site_of
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Columns, Rows, SharedRows, Table, TableOwner
+from node.identity.sites import site_of
 
 drills_kept_max: Final = 20
 """The number of drills that are retained. The oldest is deleted."""

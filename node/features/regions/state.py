@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import REGIONS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.regions.rows import DRAINED as DRAINED
 from node.features.regions.rows import DRILLS as DRILLS
 from node.features.regions.rows import (
@@ -20,8 +21,9 @@ from node.features.regions.rows import (
     RegionTables,
     members_in,
 )
+from node.identity.sites import site_of
 from node.language.policies.regions import regions_max
-from node.sites import site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 
 
 class SetHome(InternalCommand, frozen=True, tag=460):

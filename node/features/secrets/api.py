@@ -14,11 +14,11 @@ from node.authorization.permissions import Permission
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.vault_manager import SECRET_BYTES_MAX, EncryptionOverview, SecretView, check_secret_name
 from node.errors import Conflict
-from node.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
 from node.features.secrets.locations import parse_secret_location, place_chars_max
 from node.features.secrets.partitions import with_other_partitions
 from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
-from node.json_fields import Count, Doc, Envelope, Flattened
+from node.schema.feature_levels import LINKED_SECRETS_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Count, Doc, Envelope, Flattened
 
 TAG: Final = "workflows"
 

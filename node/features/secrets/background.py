@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Protocol, Self
 
-from node import clocks
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.background import BackgroundService, NodeContext
 from node.errors import ThaiyyalError
@@ -23,6 +22,7 @@ from node.features.secrets.store import (
     StoreUnavailable,
     select_field,
 )
+from node.system import clocks
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.secret_stores import SecretStoreConfig
 

@@ -9,10 +9,8 @@ import signal
 import subprocess
 from typing import Final
 
-from node import clocks
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.vault_manager import SECRET_BYTES_MAX
-from node.daemon_threads import run_in_daemon_thread
 from node.features.secrets.store import (
     FetchedSecret,
     SecretDenied,
@@ -21,6 +19,8 @@ from node.features.secrets.store import (
     sanitize_message,
     too_large,
 )
+from node.system import clocks
+from node.system.daemon_threads import run_in_daemon_thread
 from node.values.secret_forms import PART_CHARS_MIN
 from node.worker.broker.secret_stores import CommandStore, fill_placeholders
 

@@ -8,12 +8,12 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from node import clocks
 from node.authorization.audiences import STORE_AUDIENCE
 from node.authorization.step_evaluator import StepPrincipal
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import SecretLocation
 from node.features.secrets.store import SecretLease, SecretStoreReader, StoreOutage, StoreUnknown
+from node.system import clocks
 from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
 from node.worker.broker.secret_stores import CommandStore, FileStore, SecretStoreConfig
 

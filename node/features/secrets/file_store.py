@@ -12,7 +12,6 @@ from typing import Final
 
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.vault_manager import SECRET_BYTES_MAX
-from node.daemon_threads import run_in_daemon_thread
 from node.features.secrets.store import (
     FetchedSecret,
     SecretDenied,
@@ -22,6 +21,7 @@ from node.features.secrets.store import (
     decode_secret,
     fields_max,
 )
+from node.system.daemon_threads import run_in_daemon_thread
 from node.worker.broker.secret_stores import FileStore
 
 _KUBERNETES_DATA_LINK: Final = "..data"

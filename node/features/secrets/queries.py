@@ -9,7 +9,7 @@ from node.errors import NotFound
 from node.features.secrets import state
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class LinkSecretMutation(Mutation[None], frozen=True, tag=170):

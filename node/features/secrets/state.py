@@ -4,9 +4,9 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command
-from node.feature_levels import LINKED_SECRETS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.schema.feature_levels import LINKED_SECRETS_LEVEL
 
 
 class LinkSecret(Command, frozen=True, tag=170):

@@ -21,7 +21,6 @@ from urllib3.util import create_urllib3_context
 
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.step_evaluator import StepPrincipal
-from node.daemon_threads import run_in_daemon_thread
 from node.errors import ThaiyyalError
 from node.features.secrets.locations import VAULT_SYSTEM_MOUNTS
 from node.features.secrets.store import (
@@ -32,6 +31,7 @@ from node.features.secrets.store import (
     StoreOutage,
     sanitize_message,
 )
+from node.system.daemon_threads import run_in_daemon_thread
 from node.worker.broker.secret_stores import VaultStore, fill_placeholders
 from thaiyyal._tls import VERIFY_FLAGS
 

@@ -27,9 +27,8 @@ from node.api.shared.partitions import query_partitions
 from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
 from node.authorization import evaluator
 from node.authorization.permissions import Permission
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict, RequestInvalid, TooLarge
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates import render
 from node.features.templates.background import TemplateService
 from node.features.templates.instantiation.api import (
@@ -44,7 +43,8 @@ from node.features.templates.publishing.api import find_secrets, get_drawn_sampl
 from node.features.templates.queries import CatalogueListing, CheckCanAddCatalogue, RemoveCatalogueMutation
 from node.features.templates.render import CatalogueView
 from node.features.templates.state import BUILT_IN
-from node.json_fields import Count, Doc, Envelope
+from node.schema.feature_levels import TEMPLATES_LEVEL
+from node.schema.json_fields import Count, Doc, Envelope
 
 # Re-exported because routes are discovered in this module.
 __all__ = [

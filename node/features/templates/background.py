@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import ThaiyyalError
 from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import CATALOGUES

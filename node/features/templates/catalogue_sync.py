@@ -18,9 +18,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.background import NodeContext
-from node.coordinator.interface.audit import DONE, ReportedCall
+from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, StorageFull, TooLarge
 from node.features.templates.egress import CatalogueEgress
 from node.features.templates.format.index import CatalogueRefused
@@ -44,10 +44,10 @@ from node.features.templates.queries import (
 )
 from node.features.templates.state import Catalogue, CatalogueSource, Kind, StoredEdition
 from node.features.templates.storage import PackageFile, read_stored_file, store_file
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     temporary_helper,
 )
 

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from node.errors import Conflict, NotFound
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.background import TemplateService
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.format.template import Template, TemplateInvalid, read_template
@@ -22,6 +21,7 @@ from node.features.templates.queries import CatalogueListing, ListCatalogues
 from node.features.templates.render import Signer, signer_of
 from node.features.templates.state import BUILT_IN
 from node.features.templates.storage import CatalogueManifest, read_stored_file
+from node.schema.feature_levels import TEMPLATES_LEVEL
 
 if TYPE_CHECKING:
     from node.api.call import Call

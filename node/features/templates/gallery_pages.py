@@ -10,7 +10,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from node.api.responses.replies import as_json
-from node.coordinator.interface.resources import types_in
+from node.coordinator.state.resources.connections import types_in
 from node.errors import NotFound
 from node.features.templates.format.packed import CatalogueEntry, available_prerequisites
 from node.features.templates.format.parameters import parameters_of

@@ -11,8 +11,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.tables import Refusal, encode
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import encode
 from node.errors import NotFound
 from node.features.templates import state
 from node.features.templates.instantiation.queries import ListTemplateOrigins
@@ -20,7 +21,7 @@ from node.features.templates.publishing.queries import GetExecutionSample
 from node.features.templates.state import CATALOGUES, Catalogue, StoredEdition
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["GetExecutionSample", "ListTemplateOrigins"]  # queries are discovered in this module
 

@@ -17,7 +17,7 @@ from node.api.openapi.schema import (
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import BUILT_IN
-from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Ref, Timestamp, schema_name
+from node.schema.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Ref, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.features.templates.storage import CatalogueManifest

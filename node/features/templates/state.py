@@ -9,21 +9,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    Reference,
-    Refusal,
-    RowLimit,
-    RowMover,
-    Rows,
-    SharedRows,
-    Table,
-)
-from node.feature_levels import TEMPLATES_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.references import Reference
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowLimit, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, SharedRows, Table
 from node.features.templates.format.editions import CatalogueEdition, replacement_problem
+from node.schema.feature_levels import TEMPLATES_LEVEL
 
 BUILT_IN: Final = "built-in"
 """The name of the built-in catalogue, which has no row."""

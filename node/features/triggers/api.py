@@ -12,7 +12,6 @@ from msgspec import Meta, Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node import clocks
 from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
@@ -28,8 +27,8 @@ from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.signatures import Response
+from node.authorization.caller import DRY_RUN, acting_as
 from node.authorization.permissions import Permission
-from node.caller import DRY_RUN, acting_as
 from node.features.triggers.backfills.queries import ChangeBackfill, ListBackfills, PlanBackfill, PutBackfill
 from node.features.triggers.definition import (
     ScheduleBody,
@@ -92,11 +91,12 @@ from node.features.triggers.webhooks.api import preview_inputs as preview_inputs
 from node.features.triggers.webhooks.api import put_webhook as put_webhook
 from node.features.triggers.webhooks.api import resend_delivery as resend_delivery
 from node.features.triggers.webhooks.settings import with_default_secret
-from node.json_fields import Doc, Envelope, JsonName, Schema
 from node.language import codec
 from node.language.request_times import parse_absolute_time
 from node.language.v2.expressions.time_zones import zone_of
-from node.pages import Page
+from node.schema.json_fields import Doc, Envelope, JsonName, Schema
+from node.schema.pages import Page
+from node.system import clocks
 
 TAG: Final = "schedules"
 TAG_ABOUT: Final = "Manage schedules and other triggers, and read the outcome of each scheduled time."

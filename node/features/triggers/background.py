@@ -20,8 +20,9 @@ from typing import Any, Final, Self
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.leader import ROW_TIMERS_DELAY_S, Coordinator
-from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import ExecutionView, StartRequest
+from node.coordinator.leader.leader import ROW_TIMERS_DELAY_S
 from node.errors import (
     Conflict,
     NotLeader,
@@ -56,7 +57,7 @@ from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import reads_since, run_request
 from node.features.triggers.runs.periods import open_periods
 from node.features.triggers.state import AdvanceSchedule, ReportLateRun
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
 log = logging.getLogger(__name__)

@@ -12,11 +12,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import operation_entry
-from node.coordinator.interface.extensions import report_biased_outcome
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import Transition, pause_execution, unpause
-from node.coordinator.interface.state import Execution, Gate, State
+from node.coordinator.run.extension_points import report_biased_outcome
+from node.coordinator.run.interventions.operator_actions import pause_execution
+from node.coordinator.run.retries.dead_letters import unpause
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.state import State
 from node.features.triggers.rows import NAME, Key
 
 BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024

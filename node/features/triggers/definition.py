@@ -13,7 +13,7 @@ from msgspec.structs import force_setattr
 
 from node.api.requests.bodies import InputsObject, ShortText
 from node.api.requests.workflow_names import LabelName, WorkflowName
-from node.coordinator.interface.state import UNLIMITED as UNLIMITED
+from node.coordinator.state.executions.trigger_origin import UNLIMITED
 from node.features.triggers.message_triggers.subscription import TriggerSubscription, parse_subscription
 from node.features.triggers.recurrence.errors import WhenInvalid
 from node.features.triggers.recurrence.rules import RecurrenceRule, parse_rule

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import PausedTrigger, TriggerOwner, TriggerText
-from node.coordinator.interface.state import State
+from node.coordinator.run.lifecycle.triggers import PausedTrigger, TriggerOwner, TriggerText
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.state import State
 from node.features.triggers.rows import BACKFILLS, Key, Schedule
 
 

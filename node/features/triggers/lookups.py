@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.state import State, StoredDefinition
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.state import State, StoredDefinition
 from node.features.triggers.definition import ScheduleDefinition, definition_of
 from node.features.triggers.input_mapping import DeclaredInputs, inputs_declared_by
 from node.features.triggers.planner import Timetable
@@ -20,13 +20,13 @@ from node.features.triggers.recurrence.rules import RecurrenceRule
 from node.features.triggers.recurrence.watermarks import watermark_at
 from node.features.triggers.rows import CALENDARS, Key, Schedule, decode_log_entry, log_owner_of
 from node.language.messages import ControlPlan
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.classified_format import merge_classes
 from node.values.classified_inputs import classes_in
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _LOG_PAGE_SIZE: Final = 500
 _LOOK_BACK_S: Final = (120.0, 7_200.0, 2 * 86_400.0, 40 * 86_400.0, 400 * 86_400.0, 3_660 * 86_400.0)

@@ -17,7 +17,6 @@ from node.api.responses.render import execution_reply
 from node.api.responses.replies import AnyReply
 from node.authorization.permissions import Permission, permits
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import ScheduleBody, definition_of
 from node.features.triggers.deliveries.queries import GetDelivery
 from node.features.triggers.message_triggers.api import build_replay_request
@@ -27,9 +26,10 @@ from node.features.triggers.rows import RunClaim
 from node.features.triggers.run_requests import run_request
 from node.features.triggers.validation import validate_schedule
 from node.features.triggers.views import ScheduleView
-from node.json_fields import Doc
 from node.language import codec
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.json_fields import Doc
+from node.schema.pages import Page
 
 _NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
 

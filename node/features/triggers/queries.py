@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.authorization.permissions import Permission
+from node.authorization.tenants import key_of
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.resources import resolve
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.resources.workflows import resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, RequestInvalid
-from node.feature_levels import LABELS_LEVEL, LEVEL_0_24
 from node.features.triggers import state as commands
 from node.features.triggers.backfills.queries import (
     BackfillView,
@@ -113,14 +113,14 @@ from node.features.triggers.views import (
 )
 from node.features.triggers.webhooks.queries import ListDeliveries
 from node.language.inputs import declared_inputs_of
-from node.pages import Page
-from node.tenants import key_of
+from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_24
+from node.schema.pages import Page
 from node.values.encrypted_format import ENCRYPTED_MARKER
 from node.values.fields import Plain, Value
 from thaiyyal.api.workflows.names import VersionPin, split_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _DELIVERY_TYPES: Final = (
     WebhookView,

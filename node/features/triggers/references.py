@@ -8,9 +8,10 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.executions import decided_status
-from node.coordinator.interface.state import Gate, State
-from node.coordinator.interface.tables import Reference
+from node.coordinator.state.executions.execution import Gate
+from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.references import Reference
+from node.coordinator.state.state import State
 from node.features.triggers.message_triggers.rows import TRIGGERS
 from node.features.triggers.rows import NAME, SCHEDULE_PROGRESS, Key, Schedule
 from node.features.triggers.run_requests import reads_since

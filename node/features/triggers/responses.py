@@ -16,7 +16,8 @@ from node.features.triggers.recurrence.descriptions import describe_rule
 from node.features.triggers.rows import ScheduleLogEntry
 from node.features.triggers.run_requests import format_local_time
 from node.features.triggers.views import ScheduledTimeView, ScheduleView
-from node.json_fields import (
+from node.language import codec
+from node.schema.json_fields import (
     Count,
     Doc,
     Flattened,
@@ -31,7 +32,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.language import codec
 
 
 @schema_name("DueTime")

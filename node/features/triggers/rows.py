@@ -14,8 +14,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.tables import ROW_TIMER, PackedRows, Rows, Table, TimerKey, TimerSet
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.tables import PackedRows, Rows, Table
+from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.features.triggers.message_triggers.ledger import LedgerStep
 from node.features.triggers.recurrence.watermarks import Watermark
 

@@ -12,18 +12,22 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import (
+from node.coordinator.run.lifecycle.triggers import (
     PausedTrigger,
-    Transition,
     TriggerOwner,
     TriggerRows,
     TriggerStart,
     TriggerText,
 )
-from node.coordinator.interface.state import CommandRefused, Execution, Gate, State
-from node.coordinator.interface.tables import Reference, RowLimit, RowMover, Table
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.references import Reference
+from node.coordinator.state.row_movers import RowLimit, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table
 from node.features.triggers.backlog import add_to_backlog
 from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
 from node.features.triggers.failure_handlers.extension import failure_handler_of

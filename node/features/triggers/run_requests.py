@@ -10,9 +10,9 @@ from typing import Any, Final
 import msgspec
 
 from node.api.ids import new_execution_id
-from node.caller import Caller
-from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.views import KeyedSignal, StartOptions, StartRequest
+from node.authorization.caller import Caller
+from node.coordinator.engine import KeyedSignal, StartOptions, StartRequest
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.input_mapping import DeclaredInputs, MappedInputs, complete_inputs

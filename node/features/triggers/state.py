@@ -10,17 +10,12 @@ from typing import ClassVar, Literal
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    check_unreferenced,
-    report_deletion,
-)
-from node.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
+from node.authorization.tenants import key_of
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.references import check_unreferenced, report_deletion
+from node.coordinator.state.refusal import Refusal
 from node.features.triggers.backlog import release_backlog
 from node.features.triggers.failure_handlers.state import HANDLER_SETTINGS as HANDLER_SETTINGS
 from node.features.triggers.failure_handlers.state import PENDING_FAILURES as PENDING_FAILURES
@@ -64,7 +59,7 @@ from node.features.triggers.runs.incomplete_runs import record_incomplete
 from node.features.triggers.runs.progress import advance_progress, append_log_entry, close_log, save_progress
 from node.features.triggers.runs.waiting import cancel_waiting, unblock_dependents, unblock_runs
 from node.features.triggers.stored_deliveries import delete_requests, store_delivery
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
 from thaiyyal.api.workflows.names import split_name
 
 _TABLES = (

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import State
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.state import State
 from node.features.triggers.rows import DELIVERIES, RESENT_DELIVERIES, Key, WebhookDelivery
 
 RESENT_MAX: Final = 1000

@@ -5,15 +5,13 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from node import clocks
 from node.api.call import Call
 from node.api.requests.bodies import encode_json_value, read_json_object
 from node.api.requests.workflow_names import check_labels_supported
 from node.api.responses.problems import invalid_value
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
+from node.coordinator.feature_requirements import FUNCTION_LEVELS
 from node.errors import Conflict
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24, PACKAGES_LEVEL
-from node.feature_requirements import FUNCTION_LEVELS
 from node.features.triggers.definition import (
     INPUTS_BYTES_MAX,
     RELEASED_CONCURRENCY_MAX,
@@ -27,6 +25,8 @@ from node.features.triggers.run_requests import check_input_templates
 from node.features.triggers.webhooks.settings import is_released_webhook, with_default_secret
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, PACKAGES_LEVEL
+from node.system import clocks
 from node.values.references import find_json_references
 
 

@@ -11,9 +11,9 @@ from msgspec import Struct
 from msgspec import json as msgspec_json
 
 from node.authorization.permissions import Permission
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.state import Execution, Gate
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.executions.execution import Execution, Gate
 from node.errors import NotFound
 from node.features.triggers.backlog import backlog_of
 from node.features.triggers.lookups import load_timetable
@@ -32,11 +32,11 @@ from node.features.triggers.rows import (
 )
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.time_format import time_text
-from node.json_fields import Convert, Doc, Ref, Schema, Timestamp, schema_name
+from node.schema.json_fields import Convert, Doc, Ref, Schema, Timestamp, schema_name
 from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _RUNS_CHECKED_MAX: Final = 200
 """The oldest runs of a schedule whose deadlines its view checks."""

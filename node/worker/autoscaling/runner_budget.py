@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from node.beat import HALF_BEAT_S, next_beat
+from node.system.beat import HALF_BEAT_S, next_beat
 from node.worker.pool import WorkerPool
 
 IDLE_S: Final = 300.0

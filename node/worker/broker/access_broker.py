@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, Protocol
 
-from node import clocks
 from node.authorization.audiences import CERTIFICATE_AUDIENCE, audience_error
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.step_evaluator import (
@@ -27,6 +26,7 @@ from node.authorization.step_evaluator import (
     denial_reason,
 )
 from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
+from node.system import clocks
 from node.worker.hosts.interfaces import DecryptedConnection
 from node.worker.messages import BrokerRequestKind, SegmentKind, TaskFrame, TaskKey
 from node.worker.shared_limit import SharedLimit

@@ -7,7 +7,7 @@ import logging
 from typing import Final
 
 from node.errors import Overloaded, ThaiyyalError
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
 from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
 from node.worker.messages import FromBrokerRequest, ToResponse
 from node.worker.supervision.runner_process import RunnerProcess

@@ -25,7 +25,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 
 STORE_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,39}")
 stores_max: Final = 64

@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache, lru_cache
 from typing import Final, NamedTuple, NoReturn
 
-from node import clocks
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.hosts import HostInvalid, format_endpoint, split_endpoint
 from node.errors import ThaiyyalError
 from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host, with_node_option
+from node.system import clocks
 from node.worker.broker.access_broker import (
     NODE_REFUSAL_PREFIX,
     AccessBroker,

@@ -17,13 +17,13 @@ from typing import Any, Final
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
-from node.feature_levels import LEVEL_0_24
+from node.authorization.caller import DEFAULT_TENANT
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, StepPolicy, Task
 from node.language.plan import Plan
 from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
 from node.language.steps import uris
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.credentials import NO_CREDENTIALS, Credentials, may_have_credentials
 from node.values.deferred_history import DeferredHistory
 from node.values.encryption import Encryptor, TenantEncryptor

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from node import clocks
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.hosts import HostInvalid, normalize_host
+from node.system import clocks
 from node.values.secret_forms import iter_encoded_forms
 from node.worker.broker.access_broker import AccessBroker, AccessEvent, AccessSession
 from node.worker.connections.authorizer import EgressAuthorizer, format_endpoint_cached

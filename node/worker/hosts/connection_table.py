@@ -9,8 +9,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node import clocks
 from node.errors import ThaiyyalError
+from node.system import clocks
 from node.worker.broker.access_broker import (
     AccessBroker,
     AccessSession,

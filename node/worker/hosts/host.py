@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from node import clocks
 from node.authorization.step_evaluator import StepPermissions
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.broker.access_broker import AccessSession
 from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.hosts.interfaces import HostFailed

@@ -12,10 +12,10 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from node import clocks
 from node.errors import ThaiyyalError
 from node.language import codec
 from node.language.packages.descriptions import PackageDescription
+from node.system import clocks
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
 from node.worker.hosts.host import HostKey, PackageHost

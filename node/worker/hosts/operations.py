@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import msgspec
 
-from node import clocks
 from node.language import codec
 from node.language.errors import StepFailed
+from node.system import clocks
 from node.worker.broker.access_broker import AccessSession
 from node.worker.data_protection.redaction import ambiguous_match_text
 from node.worker.hosts.host import PackageHost

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY, MIB, amounts_of, memory_text, size_text
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from node.worker.resource_limits import limit_supervisor
 from node.worker.resource_limits.cgroups import CgroupManager, CgroupsUnavailable, RunnerCgroup
 from node.worker.resource_limits.machine import available_memory_bytes, available_millicpu

@@ -18,9 +18,9 @@ from typing import Final
 
 import msgspec
 
-from node import clocks
 from node.language.messages import ResourceSize, Usage
 from node.language.policies.resources import fits, memory_text, size_text
+from node.system import clocks
 from node.worker.messages import FromRunner, SegmentResult, TaskHeartbeat, TaskOutcome
 from node.worker.resource_limits.limiter import MeasuredRunnerUsage, ResourceLimiter, RunnerLimits
 from node.worker.sandbox.profiles import SandboxProfile

@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial, wraps
 from typing import Any, Final, Literal
 
-from node.event_loop import EventLoop
+from node.system.event_loop import EventLoop
 from node.worker.messages import access_hint_chars_max
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt

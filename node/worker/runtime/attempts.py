@@ -20,11 +20,11 @@ from contextvars import ContextVar, copy_context
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Literal
 
-from node import clocks
-from node.feature_levels import LEVEL_0_24
-from node.framing import encode_frame
 from node.language.runtime.merged_heartbeats import heartbeat_to_save, own_heartbeat
 from node.language.steps.base import HttpRequest, HttpResponse
+from node.schema.feature_levels import LEVEL_0_24
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.telemetry.http_spans import client_attributes
 from node.telemetry.logs import extra_fields_of
 from node.telemetry.trace_ids import is_sampled

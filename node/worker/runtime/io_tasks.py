@@ -17,10 +17,10 @@ from itertools import groupby
 from types import FrameType
 from typing import Any, Final
 
-from node.feature_levels import EXTENDED_VALUES_LEVEL
 from node.language.codec import use_legacy_encoding
 from node.language.messages import SegmentResult
 from node.language.v2.steps.code import has_session
+from node.schema.feature_levels import EXTENDED_VALUES_LEVEL
 from node.worker.messages import ToStop
 from node.worker.python_steps.user_steps import current_attempt
 from node.worker.runtime.attempts import RunningAttempt

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
-from node.descriptors import open_memory
-from node.helper_process import (
+from node.supervision.helper_process import (
     run_to_exit,
 )
+from node.system.descriptors import open_memory
 from node.worker.sandbox import view
 from node.worker.sandbox.folders import WritableFolders, fixed_part
 from node.worker.sandbox.launch import STAGE

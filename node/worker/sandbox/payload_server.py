@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
 from node.values.references import (
     CHUNK_BYTES,
     PAYLOAD_BYTES_MAX,

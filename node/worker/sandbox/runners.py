@@ -15,8 +15,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from node import clocks
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.broker.access_broker import AccessBroker
 from node.worker.messages import TaskOutcome, ToReturn
 from node.worker.sandbox.builder import SandboxBuilder

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node import clocks
 from node.authorization.evaluator import AuthorizationDecision
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX, AccessBroker, AccessEvent, AccessSession
 from node.worker.http_steps.proxies import NO_PROXIES
 from node.worker.messages import (

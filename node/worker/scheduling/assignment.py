@@ -6,10 +6,10 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
-from node import clocks
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.errors import ThaiyyalError, Unavailable
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.values.encryption import TenantKeys
 from node.values.signed_links import LinkSigner
 from node.worker.broker.access_broker import AccessBroker

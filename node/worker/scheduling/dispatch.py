@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node import clocks
 from node.language.messages import Usage
+from node.system import clocks
 from node.worker.messages import (
     AttemptLoss,
     LostCode,

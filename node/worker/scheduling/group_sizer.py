@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from node import clocks
+from node.system import clocks
 from node.worker.resource_limits.machine import free_memory_share
 from node.worker.scheduling.package_groups import PackageGroups
 from node.worker.scheduling.runner_group import RunnerGroup

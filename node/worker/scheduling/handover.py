@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Literal
 
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
 from node.worker.messages import TaskKey, ToCancelling, ToReturn
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.scheduling.task_stopper import TaskStopper

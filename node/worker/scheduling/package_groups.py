@@ -13,9 +13,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from node import clocks
 from node.errors import ThaiyyalError
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.broker.access_broker import is_retryable_broker_error
 from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from node import clocks
+from node.system import clocks
 from node.worker.messages import PackageSetup
 from node.worker.scheduling.backlog import TaskBacklog
 from node.worker.scheduling.busy_shares import sample_busy_shares

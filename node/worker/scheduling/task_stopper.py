@@ -17,8 +17,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node import clocks
-from node.framing import encode_frame
+from node.supervision.framing import encode_frame
+from node.system import clocks
 from node.worker.messages import LostCode, SegmentResult, TaskKey, TaskOutcome, ToReturn, ToStop
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.settings import WorkerSettings

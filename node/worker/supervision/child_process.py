@@ -10,8 +10,8 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from node.descriptors import open_process
-from node.helper_process import reap, spawn
+from node.supervision.helper_process import reap, spawn
+from node.system.descriptors import open_process
 
 READ_BYTES: Final = 256 * 1024
 OUTPUT_LINE_BYTES_MAX: Final = 8192  # for output that C code writes to the standard streams

@@ -12,9 +12,9 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node.framing import FrameSplitter, FrameTooLarge, encode_frame
-from node.helper_process import module_command
 from node.language.packages.descriptions import PackageDescription
+from node.supervision.framing import FrameSplitter, FrameTooLarge, encode_frame
+from node.supervision.helper_process import module_command
 from node.values.encryption import TenantKeys
 from node.worker.hosts.connection_table import ConnectionTable
 from node.worker.messages import FromRunner, RunnerSettings, ToConnection, ToForget, ToPlan

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from node import clocks
+from node.system import clocks
 from node.worker.messages import LostCode, StepError
 from node.worker.scheduling.dispatch import Dispatch
 from node.worker.shared_page import CPU_TICKET, CPU_WRITING, LAST_STARTED, LOOP_TICKET

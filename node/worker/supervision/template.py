@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from node.descriptors import open_memory, open_process
+from node.system.descriptors import open_memory, open_process
 from node.worker.messages import FromForked, FromReaped, FromRunner, RunnerSettings
 from node.worker.shared_page import SharedPage, create_page
 from node.worker.supervision.child_process import ChildChannels, StartedChild

@@ -12,8 +12,8 @@ from cli.analytics.comparison import print_comparison
 from cli.analytics.formatting import seconds_text, share_text
 from cli.analytics.health import AnalyticsHealth, findings
 from cli.analytics.insights import path_text, print_anomalies
-from node.analytics_query import Freshness
 from node.api.responses.json_types import render
+from node.api.shared.analytics_query import Freshness
 from node.features.analytics.insights import responses
 from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
 from node.features.analytics.insights.comparison import compare_scopes

@@ -2,7 +2,7 @@
 
 import re
 
-from node.analytics_query import GAP_REASONS
+from node.api.shared.analytics_query import GAP_REASONS
 from node.features.analytics.analytics_queries import Select
 from node.features.analytics.schema import TABLES, RowBatch
 from tests.features.analytics.rig import tables_with

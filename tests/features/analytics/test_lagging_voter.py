@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.analytics_query import DataGap, TenantScope
+from node.api.shared.analytics_query import DataGap, TenantScope
 from node.cluster.partitions.directory import DEFAULT
 from node.cluster.partitions.local import LocalPartitions
 from node.features.analytics import query_executor, query_router

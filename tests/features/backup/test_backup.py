@@ -18,7 +18,6 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.executions.execution import Stage
 from node.errors import Overloaded
-from node.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL, LEVEL_0_24
 from node.features import schema
 from node.features.backup import recovery as recovering
 from node.features.backup import restore as restoring
@@ -37,6 +36,7 @@ from node.features.debugging.breakpoints import queries as breakpoints
 from node.features.debugging.breakpoints.state import AddBreakpoint
 from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.language.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
+from node.schema.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL, LEVEL_0_24
 from raft.driver import Raft
 from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked, DirectoryLock

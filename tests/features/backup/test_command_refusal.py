@@ -6,7 +6,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.coordinator.run import commands as c
 from node.features import schema
 from node.features.backup.partition_recovery import replayed_state

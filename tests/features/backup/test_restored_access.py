@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from node.authorization.caller import Caller, acting_as
 from node.authorization.evaluator import TENANT
-from node.caller import Caller, acting_as
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.errors import Forbidden, NotFound
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24, REGIONS_LEVEL
 from node.features import schema
 from node.features.access.policies.state import PutGrant
 from node.features.access.sessions.state import SESSIONS, CreateSession
@@ -26,6 +25,7 @@ from node.features.backup.writer import write_backup
 from node.features.executions.step_logs.backup import LINES
 from node.features.executions.step_logs.lines import StepLogReadRequest
 from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, REGIONS_LEVEL
 from raft.storage_api import Config
 from tests.features.backup.test_backup import back_up, node
 from tests.support.nodes.embedded_node import embedded_node, run_cli

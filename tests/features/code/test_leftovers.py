@@ -5,8 +5,8 @@ import textwrap
 
 import pytest
 
-from node.feature_levels import LEVEL_0_23
 from node.features.executions.explanations.leftovers import leftover_reasons
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.code_rig import CodeDriver
 from tests.support.rigs.saga_rig import ROOT, SagaDriver, step, workflow
 from tests.transcripts import transcribed

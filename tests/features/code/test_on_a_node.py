@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from tests.support.code_packages import deploy
 from tests.support.nodes.embedded_node import embedded_node
 from tests.support.servers.ledger import Behaviour, ledger

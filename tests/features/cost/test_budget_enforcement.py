@@ -16,7 +16,6 @@ from node.coordinator.state.executions.execution import Gate, encode_execution
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
-from node.feature_levels import COST_LEVEL
 from node.features import schema
 from node.features.cost.budgets import state as budgets
 from node.features.cost.budgets.state import (
@@ -29,6 +28,7 @@ from node.features.cost.budgets.state import (
 from node.features.cost.budgets.table import BUDGETS, BudgetNotice, BudgetTerms
 from node.language import codec
 from node.language.messages import RateLimit
+from node.schema.feature_levels import COST_LEVEL
 from tests.features.workflows.migrations.driver import OWN_SEGMENT, MigrationDriver, value
 from tests.features.workflows.migrations.test_rule import chain as in_a_row
 from tests.support.rigs.saga_rig import SagaDriver, step, workflow

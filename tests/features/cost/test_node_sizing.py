@@ -20,7 +20,7 @@ from node.features.cost.sizes.analytics_queries import MeasureLoad, NodeClassLoa
 from node.features.cost.sizes.nodes import NodeClassPool, SizingNode, advise_pool_size
 from node.language.messages import ResourceSize
 from node.language.policies.resources import GIB
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from tests.features.analytics.insights.synthetic_executions import MONDAY, add
 from tests.features.analytics.rig import tables_with
 from tests.transcripts import transcribed

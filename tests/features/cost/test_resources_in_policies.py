@@ -8,11 +8,10 @@ from typing import Any
 import jsonschema
 import pytest
 
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.oversized_steps import MemberResources, find_oversized_steps, member_resources_of
 from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, Unavailable
-from node.feature_levels import LEVEL_0_24
-from node.feature_requirements import feature_requirements_of
 from node.features.workflows.migrations.version_diff import diff_plans
 from node.language.definition import LoadError
 from node.language.loading.loader import load
@@ -21,6 +20,7 @@ from node.language.plan import Plan, compile_plan
 from node.language.policies.policy import parse_policy
 from node.language.policies.resources import GIB, MIB
 from node.language.policies.schema import policy_schema
+from node.schema.feature_levels import LEVEL_0_24
 from tests.support.findings import findings_of
 from tests.support.rigs.language_v2_rig import level2
 from tests.support.samples.package_descriptions import acme, querying

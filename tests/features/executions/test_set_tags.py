@@ -9,14 +9,14 @@ from urllib.error import HTTPError
 
 import pytest
 
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.run import commands as c
-from node.feature_levels import LEVEL_0_23
-from node.feature_requirements import feature_requirements_of
 from node.language.classification.lint import check_readable_data
 from node.language.loading.loader import load
 from node.language.messages import SegmentResult, Wait
 from node.language.plan import compile_plan
 from node.language.steps.base import StepType
+from node.schema.feature_levels import LEVEL_0_23
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.embedded_node import Tenant, embedded_node, run_cli
 from tests.support.rigs.classification_rig import options, register, run, step

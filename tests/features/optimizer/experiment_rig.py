@@ -10,8 +10,9 @@ import asyncio
 import contextlib
 from collections import Counter
 
-from node.analytics_query import AnalyticsResult, Freshness
 from node.api.shared.analytics import AnalyticsQueryService
+from node.api.shared.analytics_query import AnalyticsResult, Freshness
+from node.authorization.tenants import key_of
 from node.features.optimizer.manager import OptimizerManager
 from node.features.optimizer.patches import set_field
 from node.features.optimizer.rows import AnalysisSummary
@@ -19,7 +20,6 @@ from node.features.optimizer.state import RecordAnalysis, suggestions_row
 from node.features.optimizer.suggestion import Evidence, PredictedImprovement, RuleFinding
 from node.features.workflows.releases.background import check_releases
 from node.language.messages import Usage
-from node.tenants import key_of
 from tests.features.optimizer.rig import SINCE, History
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from thaiyyal.client import Start

@@ -3,8 +3,8 @@
 import jsonschema
 import pytest
 
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.api import routes
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 from tests.features.optimizer.experiment_rig import WRITE, experiment_rig, found, order
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.releases_rig import refused

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
+from node.authorization.tenants import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.workflows import RegistrationDetails
 from node.coordinator.state.resources.releases import ReleaseTerms
-from node.feature_levels import OPTIMIZING_LEVEL
 from node.features.optimizer import rows
 from node.features.optimizer.rows import AnalysisSummary, Experiment, SuggestionResult
 from node.features.optimizer.state import (
@@ -18,7 +18,7 @@ from node.features.optimizer.state import (
     StartExperiment,
     suggestions_row,
 )
-from node.tenants import key_of
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 from tests.features.optimizer.experiment_rig import found
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain

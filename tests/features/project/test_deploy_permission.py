@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.feature_levels import LEVEL_0_23
 from node.features.integrations.sources.bundled_wheels import write_steps_wheel
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import Tenant, embedded_node
 from tests.support.rigs.sandbox_rig import needs_sandbox
 from thaiyyal import ApiError

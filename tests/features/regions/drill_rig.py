@@ -23,10 +23,10 @@ from node.features.regions.drills.participant import DrillParticipant
 from node.features.regions.queries import StartDrillMutation
 from node.features.regions.rows import Drill, RegionTables
 from node.features.regions.scheduling.placer import region_placer
+from node.identity.sites import Site
 from node.language.messages import StepPolicy, Task
 from node.language.policies.placement import PREFERRED
 from node.language.policies.regions import REGION
-from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import Cluster, Worker
 from tests.unit.coordinator.plans import Seg, done, make_plan
 from tests.waiting import until

@@ -30,8 +30,8 @@ from node.features.regions.local_reads.replica import LocalReadServer
 from node.features.regions.local_reads.router import LocalReadRouter
 from node.features.regions.local_reads.topology import CutOffSettings, RegionTopology
 from node.features.regions.payloads.relay import ChunkRelay
+from node.identity.sites import Site
 from node.peers.settings import TrafficClass
-from node.sites import Site
 from raft import Settings
 from tests.support.rigs.payload_rig import PayloadNode, PayloadRig
 from tests.waiting import until

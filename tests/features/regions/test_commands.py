@@ -19,7 +19,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from node.sites import MAY_BE_CUT_OFF
+from node.identity.sites import MAY_BE_CUT_OFF
 from tests.features.masking import mask_user
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.embedded_node import run_cli

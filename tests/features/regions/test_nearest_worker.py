@@ -20,7 +20,7 @@ from node.language.messages import ResourceSize
 from node.language.policies.policy import parse_policy
 from node.language.policies.regions import REGION
 from node.language.policies.resources import GIB
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from tests.unit.coordinator.plans import Machine, chain
 from tests.unit.coordinator.scheduling.test_scheduler import UnusedSink
 

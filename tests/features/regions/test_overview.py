@@ -26,7 +26,7 @@ from node.features.regions.overview.responses import RegionsResponse
 from node.features.regions.overview.summary import RegionNode, RegionObservations, build_overview
 from node.features.regions.rows import Drill as DrillRow
 from node.features.regions.rows import RegionDrain, RegionTables
-from node.sites import MAY_BE_CUT_OFF, Site
+from node.identity.sites import MAY_BE_CUT_OFF, Site
 from tests.transcripts import transcribed
 from thaiyyal.api import regions as client_regions
 from thaiyyal.api.cluster import Cluster, Member

@@ -12,7 +12,7 @@ import pytest
 
 from node.api.ids import new_execution_id
 from node.api.shared.queries import ListExecutions
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import RegionalRequest, current_regional_request
 from node.coordinator.engine import ExecutionView, StartRequest

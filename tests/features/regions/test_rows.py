@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_records import record_of
 from node.coordinator.state.effects import CommandRefused
@@ -20,7 +20,7 @@ from node.features.regions.rows import (
     RegionTables,
     drills_kept_max,
 )
-from node.sites import Site
+from node.identity.sites import Site
 from tests.transcripts import transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, answer, member, token
 from tests.unit.coordinator.plans import Machine

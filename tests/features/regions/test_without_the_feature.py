@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import RequestInvalid
+from node.identity.site_file import SiteRefused
 from node.process.bootstrap import with_stored_site
 from node.process.settings import ClusterSettings, NodeSettings
-from node.site_file import SiteRefused
 from tests.features.test_extensions import CHILD, load, without, write
 from tests.support.nodes.embedded_node import embedded_node
 from tests.unit.coordinator.dispatch_rig import cluster_of, virtual

@@ -13,11 +13,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from node import clocks
 from node.errors import RequestInvalid, ThaiyyalError
 from node.features.secrets.background import LinkedSecrets
 from node.features.secrets.locations import parse_secret_location
 from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.system import clocks
 from node.worker.broker.access_broker import AccessBroker, AccessSession
 from node.worker.broker.secret_stores import SecretStoresInvalid, hidden_store_paths, read_stores
 from node.worker.messages import SegmentKind

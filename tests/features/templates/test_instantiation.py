@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 from hatchling.builders.wheel import WheelBuilder
 
-from node.disk import sha256_of
 from node.features.templates.background import TemplateService
+from node.system.disk import sha256_of
 from tests.features.templates.example_templates import chain, greeting, put, set_step, values_of, written
 from tests.support.nodes import fork_server
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli

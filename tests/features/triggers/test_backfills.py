@@ -8,7 +8,7 @@ import logging
 import pytest
 from msgspec.structs import replace
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.errors import RequestInvalid
 from node.features.triggers.backfills.queries import ChangeBackfill, PlanBackfill, PutBackfill
 from node.features.triggers.queries import PauseSchedule

@@ -11,10 +11,10 @@ import pytest
 
 from node.coordinator.operations import RetryOperation, TerminateOperation
 from node.errors import Conflict
-from node.feature_levels import LEVEL_0_23
 from node.features.triggers.backfills.queries import PlanBackfill, PutBackfill
 from node.features.triggers.queries import DeleteSchedule
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23
 from tests.features.triggers.rig import WORK, scheduled
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.unit.coordinator.dispatch_rig import stay_running, virtual

@@ -18,8 +18,8 @@ from urllib.error import HTTPError
 import msgspec
 import pytest
 
-from node.disk import sha256_of
 from node.identity.master_keys import VARIABLE, new_key_text
+from node.system.disk import sha256_of
 from tests.support.nodes import fork_server
 from tests.support.nodes.cluster_process import Cluster, running_cluster
 from tests.support.nodes.node_process import NodeProcess, node, run_cli

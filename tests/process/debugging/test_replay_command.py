@@ -23,11 +23,11 @@ from aiohttp import web
 
 from cli.debugging.replay import bundle_sources
 from cli.debugging.replay.summary import _ISOLATIONS
-from node.descriptors import open_process
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.runners.messages import ReplayRunnerSetup
 from node.features.debugging.replay.runners.runner import ReplayRunner, RunnerFailed
 from node.features.debugging.replay.verdicts import ReplayVerdict
+from node.system.descriptors import open_process
 from tests.support.nodes import fork_server
 from tests.support.nodes.node_process import ROOT, NodeProcess, node, run_cli
 from tests.support.system.terminal import on_terminal

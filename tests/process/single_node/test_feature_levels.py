@@ -10,7 +10,13 @@ from urllib.error import HTTPError
 import pytest
 
 from node.coordinator.state.feature_levels import LEVEL
-from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, RECORDING_LEVEL, REGIONS_LEVEL, TEMPLATES_LEVEL
+from node.schema.feature_levels import (
+    COST_LEVEL,
+    GRAPHQL_LEVEL,
+    RECORDING_LEVEL,
+    REGIONS_LEVEL,
+    TEMPLATES_LEVEL,
+)
 from tests.features.templates.example_templates import greeting, put
 from tests.stored_data.contents import SIZED, WAITS, level_of
 from tests.support.nodes.node_process import ROOT, NodeProcess, PatchedNode, run_cli

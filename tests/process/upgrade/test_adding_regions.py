@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.feature_levels import REGIONS_LEVEL
+from node.schema.feature_levels import REGIONS_LEVEL
 from tests.process.upgrade.test_rolling_upgrade import (
     LONG_RUN,
     OPTIONS,

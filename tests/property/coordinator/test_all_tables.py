@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.auth.access import AccessLimits, Quota

@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import Execution, Stage, encode_execution

@@ -13,8 +13,7 @@ from typing import Any, Final
 import pytest
 from msgspec.structs import replace
 
-from node import feature_levels as levels
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.executions.execution import Execution, Gate, Stage, encode_execution
 from node.coordinator.state.executions.scopes import scopes_of
@@ -29,6 +28,7 @@ from node.features.workflows.releases.state import (
     SetSlowThreshold,
     SteerRelease,
 )
+from node.identity.sites import Site
 from node.language import codec
 from node.language.messages import (
     ClassifiedDataUse,
@@ -40,7 +40,7 @@ from node.language.messages import (
     Usage,
     WorkflowClassification,
 )
-from node.sites import Site
+from node.schema import feature_levels as levels
 from node.values.class_keys import SEED_BYTES
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import DIGEST_BYTES

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from node.authorization.tenants import key_of as key_in
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
@@ -32,7 +33,6 @@ from node.language.plan import Plan
 from node.language.steps.base import HttpRequest, HttpResponse, RunState, Services, Settings, Step, StepType
 from node.language.steps.registry import LEVEL1
 from node.language.values import Value, from_json
-from node.tenants import key_of as key_in
 from node.values.classified_inputs import encrypt_classified_inputs
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
 from node.worker.runtime.segment_executor import LoadedPlan, SegmentExecutor

@@ -9,7 +9,7 @@ import pytest
 
 from node.api.responses.json_types import render
 from node.api.shared.queries import GetApproval, SendSignal, SendSignalToStep
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import ForkOperation, SkipOperation, TerminateOperation
 from node.coordinator.run.approvals.approval_requests import closed_max
 from node.coordinator.state.invariants import check_invariants

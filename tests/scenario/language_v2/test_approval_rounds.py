@@ -11,9 +11,9 @@ from node.coordinator.operations import ForkOperation, RetryOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.decisions import waiting_for
 from node.errors import Conflict, RequestInvalid
-from node.feature_levels import LEVEL_0_23
 from node.features.executions.control.queries import operate
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, refused, send
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, results

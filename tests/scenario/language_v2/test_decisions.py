@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.operations import ForkOperation, PauseOperation, SkipOperation
 from node.coordinator.run import commands as c

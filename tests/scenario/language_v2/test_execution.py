@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import RetryOperation
 from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import ForkOperation, RetryOperation, SkipOperation
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.coordinator.state.limits import Limits

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import PauseOperation, ResumeOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.approval_requests import reminders_max, talk_max

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.scopes import paused_attempts_of
 from node.coordinator.state.state import State
-from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import (
     AddBreakpoint,
     Continue,
@@ -26,6 +25,7 @@ from node.features.debugging.breakpoints.state import (
 )
 from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoint
 from node.language.messages import Concurrency, RateLimit, StepPolicy
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from tests.sim.coordinator.cluster_world import ClusterWorld
 
 

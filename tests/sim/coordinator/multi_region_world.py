@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
 from node.errors import Conflict, ThaiyyalError
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.latency import majority_round_trip_s
 from node.features.regions.scheduling.placer import region_placer
 from node.features.regions.scheduling.region_latency import region_wait_in
@@ -29,6 +28,7 @@ from node.features.regions.state import DrainRegion
 from node.language.messages import StepPolicy
 from node.language.policies.policy import parse_placement
 from node.language.policies.regions import REGION
+from node.schema.feature_levels import REGIONS_LEVEL
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import WorkerInfo
 from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode

@@ -25,13 +25,13 @@ from node.coordinator.engine import ExecutionView
 from node.coordinator.state.cost.node_time import labels_in
 from node.coordinator.state.cost.usage import DAY_S, add_quantities, per_second
 from node.coordinator.state.state import State
-from node.feature_levels import COST_LEVEL
 from node.features.cost.prices.price_list import NodePrice, Prices
 from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import compute_bill
 from node.language.messages import Resources, ResourceSize, StepPolicy
 from node.language.policies.resources import GIB, amounts_of
-from node.resource_offer import ResourceOffer
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.resource_offer import ResourceOffer
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import WorkerInfo
 from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode

@@ -12,7 +12,7 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from node.caller import NO_EPOCH, Caller
+from node.authorization.caller import NO_EPOCH, Caller
 from node.coordinator.run.handover import change_home
 from node.coordinator.state.cluster.tenant_homes import TenantHomes
 from node.errors import OutcomeUnknown

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.partitions.directory import Directory
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.scheduling.ready_attempts import key_of
@@ -20,7 +20,6 @@ from node.coordinator.state.executions.execution import AttemptKey
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import TimerSet
 from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError
-from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.partitions.handover.background import OutcomeRelay
 from node.features.partitions.moves.driver import MoveDriver, tenants_with_work
@@ -28,6 +27,7 @@ from node.features.partitions.moves.parts import ImportSender, ImportTicket, Mov
 from node.features.partitions.moves.state import CloseTenant
 from node.features.partitions.tenant_state.part import RowsPart
 from node.language.messages import SegmentResult
+from node.schema.feature_levels import LEVEL_0_23
 from tests.sim.partitions.scheduler import Future
 from tests.unit.coordinator.plans import Seg, done, make_plan, put, waits
 

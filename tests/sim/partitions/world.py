@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.partitions.directory import DEFAULT_PARTITION, Directory
 from node.cluster.partitions.directory import Partition as PartitionRow
 from node.coordinator.state.commands import Command

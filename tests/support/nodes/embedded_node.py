@@ -50,12 +50,12 @@ from cli.server.start_options import node_settings, start_settings
 from node.api.auth.local_access import IN_DATA_DIR
 from node.api.server import ApiServer
 from node.coordinator.leader.workers import remote_workers
-from node.event_loop import EventLoop
 from node.features import schema
 from node.features.analytics import query_executor
 from node.process.assembly import NodeAssembly
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
+from node.system.event_loop import EventLoop
 from node.telemetry.logs import JsonFormatter
 from node.worker import agent
 from tests.support.http_requests import urlopen

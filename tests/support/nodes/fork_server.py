@@ -166,10 +166,10 @@ def _import_all() -> None:
     from cli.command_registry import load_command
     from cli.ui import wait_notices
     from node import features
-    from node.build import build
     from node.cluster.rpc.queries import group_by_method, response_type_of
     from node.features.analytics import query_executor
     from node.language.v2 import formats
+    from node.system.build import build
     from node.values.fields import mapper_of
     from tests.waiting import ANALYTICS_WAIT_S
 

@@ -31,11 +31,11 @@ from node.features import schema
 from node.features.regions.autopilot.planner import RegionPlanner
 from node.features.regions.autopilot.policy import RegionVoterPolicy
 from node.features.regions.autopilot.report_calls import serve_report
+from node.identity.sites import NO_SITE, Site
 from node.language.steps.base import Settings as LanguageSettings
 from node.language.steps.registry import LEVEL1
 from node.peers.settings import TrafficClass
 from node.peers.status import PeerConnectionStatus
-from node.sites import NO_SITE, Site
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from tests.unit.coordinator.rig import member_up
 from tests.waiting import until

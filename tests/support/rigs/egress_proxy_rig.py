@@ -16,8 +16,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from node.authorization.step_evaluator import StepPrincipal
-from node.event_loop import EventLoop
 from node.language.steps.base import Settings
+from node.system.event_loop import EventLoop
 from node.worker.broker.access_broker import AccessBroker, AccessEvent, AccessSession, refusal_reason
 from node.worker.connections.egress_proxy import EgressProxy
 from node.worker.connections.virtual_addresses import source_tag_for

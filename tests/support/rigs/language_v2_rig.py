@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.framing import read_from_node, report_ready, write_to_node
+from node.supervision.framing import read_from_node, report_ready, write_to_node
 
 
 class Echo(msgspec.Struct):

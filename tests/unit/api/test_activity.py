@@ -7,7 +7,7 @@ import asyncio
 from msgspec.structs import replace
 
 from node.api.audit.activity import LOGIN_RECORD_INTERVAL_S, TRACKED_MAX, CallerActivityRecorder
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.audit.audit_records import ReportedCall
 
 ANN = Caller("token:1 (ann)", "shop", "admin", "token", "127.0.0.1", "r1")

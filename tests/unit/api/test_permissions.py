@@ -6,6 +6,7 @@ import itertools
 
 import pytest
 
+from node.authorization.caller import Caller
 from node.authorization.permissions import (
     PERMISSION_REQUIREMENTS,
     POLICY_ONLY,
@@ -15,7 +16,6 @@ from node.authorization.permissions import (
     permits,
     role_in,
 )
-from node.caller import Caller
 
 
 def caller(role: str, *, everywhere: bool = False) -> Caller:

@@ -14,7 +14,7 @@ from node.features.dead_letters.queries import (
     ListDeadLetters,
     PreviewDeadLetters,
 )
-from node.pages import Page
+from node.schema.pages import Page
 from tests.features.executions.control.test_signals import started as start_one
 from tests.features.executions.lifecycle.test_api import get, post
 from tests.support.nodes.api_server import HOLD, Served

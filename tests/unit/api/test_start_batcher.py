@@ -3,7 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.engine import StartRequest
 from node.features.executions.lifecycle.starts import StartBatcher
 
 

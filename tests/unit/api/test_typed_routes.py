@@ -15,7 +15,8 @@ from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import Reply, as_json
 from node.api.signatures import HandlerSignature, Response
-from node.json_fields import (
+from node.language.codec import encode
+from node.schema.json_fields import (
     After,
     Envelope,
     Flattened,
@@ -28,8 +29,7 @@ from node.json_fields import (
     Timestamp,
     schema_name,
 )
-from node.language.codec import encode
-from node.pages import Page
+from node.schema.pages import Page
 from node.values.fields import Plain, Value, mapper_of, values_in
 
 EPOCH = "1970-01-01T00:00:00.000Z"

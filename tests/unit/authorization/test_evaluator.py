@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import (
     CLUSTER,
     TENANT,
@@ -19,7 +20,6 @@ from node.authorization.policies import (
     PolicyApprovalRequirement,
     parse_policies,
 )
-from node.caller import Caller
 
 ANN = Caller("jwt:ann", "acme", "author", "jwt", "10.1.2.3", groups=("authors",), login_at=1000.0)
 REFUND = PolicyResource("Workflow", "refund")

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT, PolicyEvaluator
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
 from node.authorization.policies import (
@@ -20,7 +21,6 @@ from node.authorization.policies import (
     rules_bytes_max,
     rules_max,
 )
-from node.caller import Caller
 from tests.transcripts import Transcribed, transcribed
 
 PERMIT_ALL = "permit (principal, action, resource);"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from node.authorization import policies
+from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT, PolicyEvaluator
 from node.authorization.hosts import HostInvalid, normalize_endpoint
 from node.authorization.permissions import Permission
 from node.authorization.policies import PoliciesInvalid, parse_policies
 from node.authorization.step_evaluator import StepPolicyEvaluator, StepPrincipal
-from node.caller import Caller
 from tests.transcripts import Transcribed, transcribed
 
 PAY_OUT = StepPrincipal("shop", "refund", "pay_out")

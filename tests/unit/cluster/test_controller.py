@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from node.beat import until_beat
 from node.cluster.membership.autopilot import decide
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Overloaded, StorageFull
+from node.system.beat import until_beat
 from tests.support.rigs.cluster_rig import AUTOPILOT, Rig
 from tests.waiting import until
 

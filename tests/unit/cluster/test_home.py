@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from node.cluster.rpc.start_counter import StartCounter
 from node.features.regions.autopilot.home import HOUR_S, RegionWorkload, configured_home, first_home
-from node.sites import Site
+from node.identity.sites import Site
 from tests.transcripts import transcribed
 
 ABLE = frozenset({"eu", "us"})

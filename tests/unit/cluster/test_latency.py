@@ -12,7 +12,7 @@ from gossip import NodeMeta
 from node.cluster.membership.discovery import DiscoveredPeer
 from node.errors import Unavailable
 from node.features.regions.latency import FRESH_S, UNMEASURED_S, LatencyTracker
-from node.sites import Site
+from node.identity.sites import Site
 from tests.unit.coordinator.dispatch_rig import virtual
 
 TRIPS_S = {"ab": 0.08, "ac": 0.15, "bc": 0.2, "ad": 0.03, "bd": 0.1, "cd": 0.17}

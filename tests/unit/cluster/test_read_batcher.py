@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.cluster.rpc.read_batcher import (
     READS_MAX,
     TASKS_PER_ITERATION,

@@ -11,7 +11,7 @@ from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict
 from node.features.regions.autopilot.report_calls import fetch_report
 from node.features.regions.rows import RegionTables
-from node.sites import Site
+from node.identity.sites import Site
 from tests.support.rigs.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
 from tests.waiting import until

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.authorization.caller import acting_as
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.caller import acting_as
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.standby import StandbyDetector
 from node.cluster.rpc.forwarding import ClusterEngine

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.leader.scheduling.ready_attempts import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply

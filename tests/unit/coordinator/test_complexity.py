@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from node.authorization.tenants import key_of
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
@@ -23,7 +24,6 @@ from node.coordinator.state.store.history import HistoryFilter, HistoryReader, H
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
 from node.features import schema
 from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
-from node.tenants import key_of
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, put, spawns, start
 
 FEW = 60

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import StepWaitReason
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -18,7 +18,7 @@ from node.coordinator.state.auth.access import Quota
 from node.coordinator.state.feature_levels import LEVEL
 from node.language.messages import ControlPlan, Resources, ResourceSize, StepPolicy, Usage
 from node.language.policies.resources import GIB
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from node.worker.messages import TaskFrame, TaskOutcome
 from tests.sim.coordinator.runtime import virtual_loop
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.language import codec
 from node.language.errors import WorkflowError
 from node.language.loading.loader import load

@@ -9,11 +9,11 @@ from typing import Final
 
 import pytest
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT, PolicyEvaluator, PolicyResource
 from node.authorization.messages import SANDBOX_NOTE
 from node.authorization.permissions import Permission
 from node.authorization.policies import parse_policies
-from node.caller import Caller
 from tests.support.rigs.approvals_rig import approvals_node, token
 from tests.unit.cli.conftest import Command, command
 

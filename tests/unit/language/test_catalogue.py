@@ -9,7 +9,7 @@ from typing import Any
 import jsonschema
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
 from node.coordinator.payload_validation import check_payload
 from node.language import codec

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from jsonschema import Draft202012Validator
 
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.coordinator.payload_validation import check_payload
-from node.feature_requirements import feature_requirements_of
 from node.language.analysis.renamer import with_inputs_renamed
 from node.language.classification.changes import describe_classification_changes
 from node.language.classification.propagation import (

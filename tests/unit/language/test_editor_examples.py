@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.payload_validation import check_payload
 from node.language import codec
 from node.language.values import from_json

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from node.errors import Conflict, NotFound
-from node.feature_levels import LEVEL_0_23
 from node.features.partitions.moves import api
 from node.features.partitions.moves.queries import RequestMoveMutation
 from node.features.partitions.recovery.queries import DelayMoves
+from node.schema.feature_levels import LEVEL_0_23
 from tests.unit.coordinator.rig import running
 
 

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.caller import ANY_EPOCH, NO_EPOCH, Caller
+from node.authorization.caller import ANY_EPOCH, NO_EPOCH, Caller
+from node.authorization.tenants import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import BatchTransition
 from node.coordinator.run.commands.interventions import Intervene
@@ -18,7 +19,6 @@ from node.coordinator.state.refusal import Refusal
 from node.errors import WrongPartition
 from node.features import schema
 from node.features.access.policies.state import RecordGrantUsage
-from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done, image
 
 PLAN = chain(2)

@@ -11,13 +11,13 @@ import pytest
 from node.cluster.membership import autopilot
 from node.cluster.membership.autopilot import HandOver, Learn, Promote, Remove
 from node.cluster.partitions.directory import Partition
-from node.coordinator.interface.members import ClusterMember
+from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, RequestInvalid
 from node.features.partitions.placement.balance import NodeLoads, plan_moves
 from node.features.partitions.placement.balancer import BalanceAdvice, PartitionBalancer
 from node.features.partitions.placement.creation import place_partition
 from node.features.partitions.placement.health import PartitionHealth, VoterHealth, assess
-from node.sites import Site
+from node.identity.sites import Site
 from tests.support.rigs.regions_world import SETTINGS, World
 
 THREE_TWO_ONE = ("a1", "a2", "a3", "b1", "b2", "cw")

@@ -7,7 +7,7 @@ from node.api.residency import outside_region_error
 from node.cluster.membership.discovery import DiscoveredPeer
 from node.cluster.partitions.directory import Partition
 from node.cluster.partitions.local import LocalPartitions
-from node.sites import Site
+from node.identity.sites import Site
 
 GLOBAL = "https://example.test"
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.partitions.directory import Directory, TenantPlacement
 from node.coordinator.run import commands as c
 from node.errors import WrongPartition

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 
 from node.cluster.partitions.directory import Directory, Partition, TenantPlacement
-from node.coordinator.interface.handover import TenantHome
+from node.coordinator.state.cluster.tenant_homes import TenantHome
 from node.features.partitions.recovery.settlement import TenantCopy, settle, settled_home
 
 PARTITIONS = {"a": Partition(1, "a"), "b": Partition(2, "b")}

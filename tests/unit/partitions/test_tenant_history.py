@@ -9,13 +9,15 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from node.caller import Caller, acting_as
-from node.coordinator.interface.state import FeatureRecord, decode_execution
-from node.coordinator.interface.stores import MOVED_HISTORY, NUMBER_MAX, tenant_history
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.settings import Settings
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY
 from node.coordinator.state.cluster.tenant_homes import TenantHome
+from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.executions.execution import decode_execution
+from node.coordinator.state.store import tenant_history
+from node.coordinator.state.store.history import NUMBER_MAX
 from node.coordinator.state.store.stores import Stores
-from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.partitions.moves.parts import Move
 from node.features.partitions.moves.state import (
@@ -29,6 +31,7 @@ from node.features.partitions.tenant_files import cleanup, history, state
 from node.features.partitions.tenant_files.background import TenantFileCleaner
 from node.features.partitions.tenant_files.history import HistoryPart
 from node.features.partitions.tenant_files.numbers import execution_numbers
+from node.schema.feature_levels import LEVEL_0_23
 from tests.unit.coordinator.plans import chain, done, waits
 from tests.unit.coordinator.rig import running
 from tests.waiting import until

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
-from node.caller import Caller, acting_as, current_caller
+from node.authorization.caller import Caller, acting_as, current_caller
 from node.errors import (
     Conflict,
     NotLeader,
@@ -19,7 +19,7 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
-from node.failure import SerializedError, deserialize_error, serialize_error
+from node.errors.serialization import SerializedError, deserialize_error, serialize_error
 from node.peers import PeerRpc, PeerSettings, TrafficClass
 from node.peers.rpc_messages import RpcResponse, StreamChunk, encode
 from tests.transcripts import transcribed

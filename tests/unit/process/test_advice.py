@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from node.identity.sites import MAY_BE_CUT_OFF
 from node.process.advice import NotReadyState, advise, commands_after_join_refusal
 from node.process.start_command import StartCommand
-from node.sites import MAY_BE_CUT_OFF
 from tests.transcripts import transcribed
 
 COMMAND = StartCommand(

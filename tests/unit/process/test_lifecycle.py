@@ -9,7 +9,7 @@ import pytest
 
 from node.process.failures import FailureRemedy, PeerFailed
 from node.process.lifecycle import NodeLifecycle, handle_loop_exception
-from node.supervisor import FaultTrap
+from node.supervision.supervisor import FaultTrap
 from tests.transcripts import transcribed
 
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node import supervisor as module
-from node.supervisor import Supervisor, report_fault
+from node.supervision import supervisor as module
+from node.supervision.supervisor import Supervisor, report_fault
 from tests.waiting import until
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from node import clocks
 from node.coordinator.operations import ForkOperation
 from node.features.executions.control.queries import operate
+from node.system import clocks
 from node.telemetry.trace_ids import (
     TraceParent,
     format_trace,

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.framing import FrameSplitter
+from node.supervision.framing import FrameSplitter
 from node.worker.messages import FromRunner, FromWorn, ToResponse, ToStop
 from node.worker.runtime.attempts import RunnerOutbox
 from node.worker.runtime.broker_client import BrokerRequestFailed, SecretWaitInterrupted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.framing import FrameSplitter, FrameTooLarge, encode_frame
+from node.supervision.framing import FrameSplitter, FrameTooLarge, encode_frame
 from node.worker.messages import FromHeartbeat, FromRunner, ToForget
 from tests.transcripts import transcribed
 

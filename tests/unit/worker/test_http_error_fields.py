@@ -10,12 +10,12 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.execution import Stage, encode_execution
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import SegmentResult, StepError
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpResponse, Services, Settings
 from node.language.v2.steps.http_response_bodies import ERROR_PART_BYTES_MAX, error_response
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import mask
 from node.values.encryption import DataKey, TenantEncryptor

@@ -7,7 +7,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.feature_levels import LEVEL_0_23
 from node.features.privacy.classification.values import ValueReencryptor
 from node.features.privacy.protection.partial_masks import (
     MaskableTextPart,
@@ -17,6 +16,7 @@ from node.features.privacy.protection.partial_masks import (
 )
 from node.language import codec
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope, mask, mask_classified_text
 from node.values.encrypted_format import with_text_fingerprints

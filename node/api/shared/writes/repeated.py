@@ -20,21 +20,19 @@ from msgspec.structs import replace
 from node.api.shared.writes.report import StepAtPath, resolve_command
 from node.api.shared.writes.resent import CHECKED_AT_ONCE, InDoubtCheck, join_names
 from node.api.shared.writes.sent import SentWrites, WriteFinder, is_link_of, pending_steps, retried_steps
-from node.coordinator.interface.executions import DeadLetter, Program, RetryState, letter_id, place_key
-from node.coordinator.interface.rules import (
-    AnyEntry,
-    belongs_to,
-    child_link,
-    format_place,
-    is_loop,
-    with_retry_state,
-)
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.views import ForkPreview
+from node.coordinator.operations import ForkPreview
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to, child_link
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import RetryState, place_key
 from node.errors import Conflict, ConsentRequired, Forbidden, NotFound, NotRecorded
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 async def check_fork(

@@ -10,41 +10,23 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import (
-    ChildLink,
-    DeadLetter,
-    Program,
-    RetryState,
-    letter_id,
-    place_key,
-)
-from node.coordinator.interface.rules import (
-    REPEATABLE_S,
-    REPLACED,
-    AnyEntry,
-    belongs_to,
-    in_doubt_write,
-    is_loop,
-    is_settled,
-    key_suffix,
-    reopened_by_retry,
-    runs_again,
-    why_not_rewound,
-    with_retry_state,
-)
-from node.coordinator.interface.state import (
-    Attempt,
-    Execution,
-    Scope,
-    State,
-    is_compensated,
-    scope_at,
-)
-from node.coordinator.interface.views import ExecutionExplanation, ForkPreview, WriteView
+from node.coordinator.operations import ExecutionExplanation, ForkPreview, WriteView
+from node.coordinator.run.calls.rewind import reopened_by_retry, why_not_rewound
+from node.coordinator.run.retries.in_doubt_writes import REPEATABLE_S, in_doubt_write, key_suffix
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import REPLACED, AnyEntry, belongs_to
+from node.coordinator.run.retries.unfinished_steps import is_settled, runs_again
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
+from node.coordinator.state.executions.scopes import is_compensated, scope_at
+from node.coordinator.state.state import State
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 WRITES_MAX: Final = 100
 _NAMES_MAX: Final = 8

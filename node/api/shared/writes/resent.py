@@ -13,21 +13,21 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.api.shared.writes.report import is_still_repeatable, report_writes
-from node.coordinator.interface.executions import DeadLetter, Program, RetryState, letter_id, place_key
-from node.coordinator.interface.rules import (
-    AnyEntry,
-    child_link,
-    format_place,
-    is_loop,
-    leaves_doubt,
-    with_retry_state,
-)
-from node.coordinator.interface.state import Execution, scope_at
-from node.coordinator.interface.views import WriteView
+from node.coordinator.operations import WriteView
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import AnyEntry, child_link
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import RetryState, place_key
+from node.coordinator.state.executions.scopes import scope_at
 from node.errors import ConsentRequired
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 NAMES_MAX: Final = 8
 """The number of writes that a refusal names."""

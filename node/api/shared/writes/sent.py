@@ -12,22 +12,23 @@ from typing import TYPE_CHECKING, Final
 
 from node.api.shared.writes.report import CHILDREN_MAX, StepAtPath
 from node.api.shared.writes.resent import NAMES_MAX
-from node.coordinator.interface.executions import ChildLink, EntryKind, Program, RetryState, operation_of
-from node.coordinator.interface.rules import (
-    PROGRESS,
-    REPLACED,
-    forks_of,
-    format_place,
-    supplied_results,
-    undone_steps,
-    with_retry_state,
-    writes_without_effect,
-)
-from node.coordinator.interface.state import PHASE_MASK, EventKind, Execution, SegmentPhase, is_compensated
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.lifecycle.idempotency_keys import forks_of
+from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
+from node.coordinator.run.retries.findings import supplied_results, writes_without_effect
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.retry_tracking import REPLACED
+from node.coordinator.run.sagas.inheritance import undone_steps
+from node.coordinator.state.executions.call_history import EventKind
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, SegmentPhase
+from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import ChildLink, RetryState
+from node.coordinator.state.executions.scopes import is_compensated
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _CHILD: Final = "sub_workflow"
 _SETTLED: Final = (SegmentPhase.DONE, SegmentPhase.SKIPPED)

@@ -14,10 +14,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.authorization.caller import NODE_SUBJECT, Caller
 from node.authorization.evaluator import AuthorizationDecision, PolicyResource
 from node.authorization.messages import format_policy_names
 from node.authorization.permissions import ROLES, Permission
-from node.caller import NODE_SUBJECT, Caller
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.engine import StartRequest
 from node.coordinator.leader.security.authorization_context import DECISION_TTL_S, is_barred
@@ -31,9 +31,9 @@ from node.coordinator.state.auth.principals import PRINCIPALS, Principal
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.state import State
 from node.errors import Forbidden
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import StepError, Wait
+from node.schema.feature_levels import LEVEL_0_23
 
 _METHODS: Final = {"jwt": "jwt", "cert": "certificate", "token": "token", "local": "local"}
 _UNKNOWN: Final = "unknown"

@@ -10,16 +10,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.authorization.caller import acting_as
 from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import acting_as
+from node.authorization.tenants import key_of
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, DRAFT_VERSION, INLINE_SUFFIX, StartRequest
 from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.replica import Replica
 from node.coordinator.shared_keys import check_inline_start, has_unscoped_limit
-from node.tenants import key_of
 
 _PASSED_MAX: Final = 10_000
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from node.authorization.permissions import Permission
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.engine import StartRequest, is_test_run
+from node.coordinator.feature_requirements import FeatureRequirement
 from node.coordinator.leader.operations.signal_cipher import SignalCipher
 from node.coordinator.leader.operations.signal_steps import SignalSteps
 from node.coordinator.leader.security.authorization_context import raise_denied
@@ -23,8 +24,7 @@ from node.coordinator.run.lifecycle.business_keys import NO_OPTIONS, StartOption
 from node.coordinator.run.lifecycle.idempotency_keys import first_receiver
 from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_23
-from node.feature_requirements import FeatureRequirement
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.policy_keys import why_invalid_business_key
 
 start_delay_s_max: Final = 366 * 86400.0

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import ExecutionView, StartRequest
@@ -72,14 +73,13 @@ from node.errors import (
     WrongPartition,
     without_frames,
 )
-from node.feature_levels import (
+from node.schema.feature_levels import (
     EXTENDED_FIELDS_LEVEL,
     IDEMPOTENCY_KEYS_LEVEL,
     LABELS_LEVEL,
     LEVEL_0_23,
 )
 from node.telemetry.trace_ids import normalize_trace
-from node.tenants import key_of
 from node.values.encrypted_format import blank_opaque_values
 from node.values.input_binding import bind_opaque_inputs
 from node.values.policy_keys import (

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.leader.operations.replacement_checks import ReplacementChecks
 from node.coordinator.leader.versions.child_workflows import ChildWorkflow, child_workflows_of
@@ -19,7 +20,6 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.coordinator.state.state import State, StoredDefinition
 from node.errors import Conflict
-from node.tenants import key_of, name_of
 
 
 def check_skip(

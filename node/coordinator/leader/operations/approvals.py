@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from msgspec import Struct
 
+from node.authorization.caller import RECOVERY, Caller, acting_as, current_caller, resolve_actor
 from node.authorization.permissions import Permission
-from node.caller import RECOVERY, Caller, acting_as, current_caller, resolve_actor
 from node.coordinator.leader.operations.signal_cipher import approvers_for_callers
 from node.coordinator.leader.operations.signals import StepLocation
 from node.coordinator.leader.security.authorizer import workflow_of

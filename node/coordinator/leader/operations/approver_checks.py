@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.caller import Caller, current_caller, resolve_actor
+from node.authorization.caller import Caller, current_caller, resolve_actor
 from node.coordinator.leader.operations.signal_cipher import SignalCipher, masked_approvers
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.run.approvals.approval_quorum import VoteObjection, objection

@@ -17,8 +17,8 @@ from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import decided_status, is_compensated
 from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_24
 from node.language.v2.steps.control import DETACHED
+from node.schema.feature_levels import LEVEL_0_24
 
 Path = tuple[int, ...]
 

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import asdict, replace
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.admission.starts import StartHandler
 from node.coordinator.leader.command_log import CommandLog
@@ -59,8 +59,8 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import Finding, place_key
 from node.coordinator.state.executions.scopes import decided_status, is_compensated, scope_at, times_migrated
 from node.errors import Compensated, Conflict, ConsentRequired, NotFound, Overloaded, TooLarge
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import ControlPlan
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class ResendCheck(Protocol):

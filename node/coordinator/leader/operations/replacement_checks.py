@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection
 
-from node.caller import current_caller, resolve_actor
+from node.authorization.caller import current_caller, resolve_actor
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.leader.admission.type_checks import TypeChecks
 from node.coordinator.leader.operations.approver_checks import ApproverChecks, is_admin, not_an_approver_error

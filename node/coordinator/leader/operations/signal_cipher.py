@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.coordinator.leader.security.value_guard import SignalEncryption, SignalEncryptor, ValueGuard
 from node.coordinator.replica import Replica
 from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
 from node.coordinator.state.executions.execution import Execution
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import ControlPlan
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import fields_of, object_of
 
 

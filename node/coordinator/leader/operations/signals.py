@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.caller import resolve_actor
+from node.authorization.caller import resolve_actor
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.leader.admission.type_checks import TypeChecks
@@ -62,7 +62,7 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
-from node.feature_levels import EXTENDED_FIELDS_LEVEL
+from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL
 
 TRIES_MAX: Final = 20
 """Maximum number of tries for a signal whose execution keeps advancing before the signal is applied."""

@@ -11,8 +11,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.authorization.caller import RECOVERY, acting_as, current_caller
 from node.authorization.permissions import Permission
-from node.caller import RECOVERY, acting_as, current_caller
+from node.authorization.tenants import visible_tenant
 from node.coordinator.clock import ClusterClock
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView
 from node.coordinator.leader.chunked_scan import scan_in_chunks, scan_lazily
@@ -47,8 +48,7 @@ from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.store.text_search import folded, has_text
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
 from node.language.messages import ControlPlan
-from node.pages import Page
-from node.tenants import visible_tenant
+from node.schema.pages import Page
 
 _CURSOR: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,18})\.(.{0,200}))?")
 _NO_NUMBER: Final = 1 << 62

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.coordinator.run.lifecycle.keyed_signals import can_receive, readers_of
 from node.coordinator.state.executions.execution import Execution

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.authorization.tenants import name_of
 from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
 from node.coordinator.leader.reads.cleanup_views import cleanup_view, handler_steps
 from node.coordinator.operations import HeartbeatView, LateResultView
@@ -37,7 +38,6 @@ from node.coordinator.state.executions.path_meter import PathMeter
 from node.coordinator.state.executions.scopes import decided_status, scopes_of, step_counts, steps_given
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
 from node.language.messages import ControlPlan, StepError, Usage
-from node.tenants import name_of
 
 IsRunning = Callable[[AttemptKey], bool]
 LatestHeartbeat = Callable[[AttemptKey, Attempt], HeartbeatView | None]

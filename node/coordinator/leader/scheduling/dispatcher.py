@@ -49,8 +49,8 @@ from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import decided_status, size_of, waits_for_writes
 from node.coordinator.state.flow_control.slots import key_value
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_24
 from node.language.policies.resources import PREEMPTIBLE
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.messages import Effect, TaskFrame, TaskHeartbeat
 
 log = logging.getLogger(__name__)

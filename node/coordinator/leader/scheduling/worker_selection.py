@@ -30,7 +30,7 @@ from node.coordinator.state.executions.execution import AttemptKey
 from node.language.messages import ResourceSize
 from node.language.policies.policy import preference_score
 from node.language.policies.resources import CPU, MEMORY, PREEMPTIBLE, amounts_of
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.messages import TaskFrame
 from node.worker.task_protocol import Occupancy

@@ -8,6 +8,7 @@ from typing import Final, NoReturn
 
 from msgspec.structs import replace
 
+from node.authorization.caller import DRY_RUN, Caller
 from node.authorization.evaluator import (
     ANY,
     CLUSTER,
@@ -29,7 +30,6 @@ from node.authorization.permissions import (
 )
 from node.authorization.policies import RESOURCE_TYPES
 from node.authorization.signers import HOW_TO_SIGN
-from node.caller import DRY_RUN, Caller
 from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.errors import AgreementNeeded, Forbidden, LoginTooOld, RuleFailed, Unsigned
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.authorization.caller import ANY_EPOCH, Caller, current_caller
 from node.authorization.evaluator import (
     ANY,
     CLUSTER,
@@ -26,7 +27,6 @@ from node.authorization.evaluator import (
 )
 from node.authorization.permissions import Permission, permits, role_rank
 from node.authorization.policies import GRANTS_RULE, PolicyApprovalRequirement
-from node.caller import ANY_EPOCH, Caller, current_caller
 from node.coordinator.clock import Clock, ClusterClock
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
@@ -45,7 +45,7 @@ from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.auth.rbac import ALL, GrantKey, RbacTables, TemporaryGrant
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 _READS: Final = frozenset({Permission.READ, Permission.WORKFLOWS})
 _CACHED_MAX: Final = 50_000  # Decisions, of about 400 bytes each. Above this, the cache is cleared.

@@ -12,8 +12,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller
 from node.authorization.permissions import role_in
-from node.caller import Caller
 
 _KNOWN_MAX: Final = 10_000  # Cached users. The least recently seen one is evicted.
 

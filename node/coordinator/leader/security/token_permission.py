@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
-from node.caller import Caller
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.state.state import State
-from node.feature_levels import APPROVAL_QUORUM_LEVEL
+from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL
 
 
 def may_create_tokens(state: State, authorizer: Authorizer, caller: Caller | None) -> bool:

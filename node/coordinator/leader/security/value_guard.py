@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+from node.authorization.tenants import own_tenant
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
 from node.coordinator.run.value_protection import UNSUPPORTED
@@ -13,7 +14,6 @@ from node.coordinator.state.extensions import Extension
 from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
 from node.language.messages import ControlPlan
-from node.tenants import own_tenant
 from node.worker.messages import TaskKeys
 
 

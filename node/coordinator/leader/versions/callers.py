@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from node.authorization.evaluator import PolicyResource
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.definition_cache import DefinitionCache
 from node.coordinator.engine import BrokenCaller, Compatibility
 from node.coordinator.leader.chunked_scan import scan_in_chunks
@@ -28,7 +29,6 @@ from node.language.versions.calls import (
     surely_fails,
 )
 from node.language.versions.fingerprint import parse_definition_json
-from node.tenants import key_of, name_of
 from thaiyyal.api.workflows.names import LIVE
 
 callers_named_max: Final = 100

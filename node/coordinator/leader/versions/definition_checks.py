@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.permissions import Permission
-from node.caller import Caller
 from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.feature_requirements import HAS_ANALYTICS_STEP, FeatureRequirement
 from node.coordinator.leader.command_log import check_level
 from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.leader.security.value_guard import ValueGuard
 from node.coordinator.state.state import State
 from node.errors import Conflict, Forbidden, RequestInvalid, Unavailable
-from node.feature_requirements import HAS_ANALYTICS_STEP, FeatureRequirement
 
 
 def check_no_mistakes(state: State, tenant: str, compiled: CompiledDefinition) -> None:

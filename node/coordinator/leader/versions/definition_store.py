@@ -15,9 +15,9 @@ from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
-from node.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_24
 from node.language.messages import ControlPlan
 from node.language.packages.pins import missing_package_message
+from node.schema.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_24
 
 
 class DefinitionStore:

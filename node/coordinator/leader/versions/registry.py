@@ -6,7 +6,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.caller import acting_as, current_caller
+from node.authorization.caller import acting_as, current_caller
+from node.authorization.tenants import key_of, name_of, own_tenant
 from node.coordinator.definition_cache import CompiledDefinition, DefinitionCache
 from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
 from node.coordinator.leader.command_log import CommandLog
@@ -42,15 +43,14 @@ from node.coordinator.state.resources.workflows import (
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, ThaiyyalError
-from node.feature_levels import (
+from node.language.packages.pins import declared_pins_in, merges_steps, missing_package_message
+from node.language.versions.fingerprint import definition_fingerprint
+from node.schema.feature_levels import (
     DRAFTS_LEVEL,
     LABELS_LEVEL,
     PACKAGES_LEVEL,
     SIGNED_WORKFLOWS_LEVEL,
 )
-from node.language.packages.pins import declared_pins_in, merges_steps, missing_package_message
-from node.language.versions.fingerprint import definition_fingerprint
-from node.tenants import key_of, name_of, own_tenant
 from node.values.input_binding import bind_opaque_inputs
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 

@@ -8,7 +8,7 @@ import math
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.workers.drain_deadlines import DrainDeadlines
 from node.coordinator.leader.workers.sessions import SessionTable, WorkerSession
-from node.feature_levels import COST_LEVEL
+from node.schema.feature_levels import COST_LEVEL
 from node.worker.messages import TaskKey
 from node.worker.task_protocol import GiveBack, GiveUp, TaskPort
 

@@ -32,7 +32,7 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.call_history import CallEvent
 from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.worker.messages import TaskFrame
 
 WAIT_S: Final = 0.1

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.msgpack import encode
 
 from node.coordinator.state.effects import ReadyAttempt
-from node.feature_levels import OPTIMIZING_LEVEL
+from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 HASH_BYTES: Final = 8
 

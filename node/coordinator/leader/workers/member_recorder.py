@@ -12,8 +12,8 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.cluster.members import ClusterMember, Role
 from node.coordinator.state.effects import CommandResponse
 from node.errors import ThaiyyalError
-from node.feature_levels import COST_LEVEL
-from node.resource_offer import ResourceOffer
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.resource_offer import ResourceOffer
 from node.worker.task_protocol import WorkerInfo
 
 log = logging.getLogger(__name__)

@@ -26,7 +26,6 @@ from typing import Any
 
 import msgspec
 
-from node.beat import BEAT_S, next_beat
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.proposer import CommitReceipt
 from node.coordinator.leader.workers.departures import Departures
@@ -42,9 +41,10 @@ from node.coordinator.state.cluster.members import SITE_REFUSED
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError
-from node.feature_levels import COST_LEVEL
 from node.language.messages import ResourceSize
-from node.resource_offer import ResourceOffer
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.resource_offer import ResourceOffer
+from node.system.beat import BEAT_S, next_beat
 from node.worker.task_protocol import (
     CancelAttempts,
     GiveBack,

@@ -36,8 +36,8 @@ from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.executions.execution import AttemptKey, Stage
 from node.coordinator.state.executions.scopes import scope_at, size_of
 from node.coordinator.state.tables import encode
-from node.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
+from node.schema.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import was_cancelled
 from thaiyyal._backoff import backoff_s

@@ -22,7 +22,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.retries.lost_writes import is_unrepeatable
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import ReadyAttempt
-from node.feature_levels import ANALYTICS_LEVEL
+from node.schema.feature_levels import ANALYTICS_LEVEL
 
 
 class WorkerRoster:

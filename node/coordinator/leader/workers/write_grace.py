@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from node.coordinator.leader.leader import Leader
 from node.coordinator.state.limits import WORKER_LEASE_S_MIN
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 PROBE_S: Final = 0.5
 """The interval between the connection attempts to one silent worker, and the time limit of each."""

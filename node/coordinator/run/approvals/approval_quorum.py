@@ -24,11 +24,11 @@ from node.coordinator.state.executions.execution import ApprovalVote, Attempt, E
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scopes_of
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import ApproverRequirements
 from node.language.v2.steps.approval_decisions import DECISIONS
 from node.language.v2.steps.approval_forms import CHOICE
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
 
 _APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))

@@ -33,9 +33,9 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Loop
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.timers import TimerKey, TimerSet
-from node.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.messages import Wait
+from node.schema.feature_levels import APPROVAL_FORMS_LEVEL, LEVEL_0_23
 from node.values.references import ReferenceInvalid, array_of, items_of, object_of
 
 reminders_max: Final = 100

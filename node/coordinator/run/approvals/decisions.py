@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 from node.coordinator.state.executions.approval_request import DELEGATED, ApprovalRequest
 from node.coordinator.state.executions.execution import (
     PHASE_MASK,

@@ -9,13 +9,13 @@ from __future__ import annotations
 from sys import intern
 from typing import Final
 
-from node.caller import NODE_SUBJECT
+from node.authorization.caller import NODE_SUBJECT
 from node.coordinator.run.lifecycle.triggers import trigger_rows_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 initiators_max: Final = 20
 """The maximum number of initiators tracked per execution. Beyond it, anyone may be an initiator."""

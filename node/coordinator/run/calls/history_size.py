@@ -7,7 +7,7 @@ from typing import Final
 
 from node.coordinator.state.executions.call_history import CallHistory
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 _HISTORY_BYTES_MAX: Final = 1024**3
 

@@ -8,7 +8,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.call_history import NEVER, Call, CallHistory, EventKind
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.program import Program
-from node.feature_levels import LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import full_size
 
 

@@ -39,8 +39,8 @@ from node.coordinator.state.executions.execution import (
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Compensation
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import Spawn, Turn
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import full_size
 
 _LOCATION_CHARS_MAX: Final = 300

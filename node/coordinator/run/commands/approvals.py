@@ -20,7 +20,7 @@ from node.coordinator.state.executions.approval_request import (
 )
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.scopes import scope_at
-from node.feature_levels import APPROVAL_FORMS_LEVEL
+from node.schema.feature_levels import APPROVAL_FORMS_LEVEL
 
 _OPERATIONS: Final = {
     DELEGATED: "handOnQuestion",

@@ -23,7 +23,7 @@ from node.coordinator.state.auth.target_versions import void_reason
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
-from node.feature_levels import CHANGE_REQUESTS_LEVEL
+from node.schema.feature_levels import CHANGE_REQUESTS_LEVEL
 
 
 class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):

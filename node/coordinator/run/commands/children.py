@@ -30,8 +30,8 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_attached, is_compensated, scope_at
 from node.coordinator.state.state import State, StoredDefinition
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23
 
 Waiting = tuple[Execution, Program, Scope, Attempt]
 

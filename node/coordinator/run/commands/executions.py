@@ -39,8 +39,8 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import decided_status, times_migrated
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language.messages import SegmentResult, StepError, UsageAmount
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 
 class _AttemptCommand(InternalCommand, frozen=True):

@@ -19,7 +19,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.audit.audit_records import AuditRecord
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandResponse
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 InterventionKind = Literal["edited_input", "supplied_result", "skip", "purge", "changed_fork", "migration"]
 Wrapped = (

@@ -13,8 +13,8 @@ from node.coordinator.state.executions.execution import Execution, decode_execut
 from node.coordinator.state.executions.retry_state import lost_key
 from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import StoredDefinition
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import SegmentResult
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class LateResult(InternalCommand, frozen=True, tag=720):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from node.authorization.tenants import name_of
 from node.coordinator.run.extension_points import MemberAdmission
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import (
@@ -21,10 +22,9 @@ from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.errors import RequestInvalid
-from node.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, LEVEL_0_24
-from node.resource_offer import ResourceOffer
-from node.sites import SITES_UNSUPPORTED, has_site
-from node.tenants import name_of
+from node.identity.sites import SITES_UNSUPPORTED, has_site
+from node.schema.feature_levels import BASE_LEVEL, COST_LEVEL, LEVEL_0_23, LEVEL_0_24
+from node.schema.resource_offer import ResourceOffer
 
 
 class CreateToken(Command, frozen=True, tag=14):

@@ -51,8 +51,8 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 from node.language.messages import NewDataKey, StepError
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
 
 
 class _OperatorCommand(Command, frozen=True):

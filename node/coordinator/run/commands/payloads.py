@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.auth.access import NO_QUOTA
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
 from node.coordinator.state.retention_rules import unretained_payloads
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.references import PayloadManifest, split_hashes
 
 _MOVED_KEEP_S: Final = 3600.0

@@ -26,8 +26,8 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import Finding, RetryState, place_key
 from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 _NO_EFFECT: Final = "a person has confirmed that the write had no effect"
 

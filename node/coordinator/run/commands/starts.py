@@ -53,8 +53,8 @@ from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.flow_control.slots import workflow_name
 from node.coordinator.state.resources.workflows import NO_DRAW
 from node.errors import WrongPartition
-from node.feature_levels import APPROVAL_QUORUM_LEVEL
 from node.language.messages import NewDataKey, StepError
+from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL
 from node.values.policy_keys import compute_keys_or_shared
 
 MESSAGE_REFUSED: Final = "message_refused"

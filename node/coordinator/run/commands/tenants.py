@@ -11,8 +11,8 @@ from node.coordinator.state.auth.principals import PRINCIPALS, Principal
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.vault import RowKind
-from node.feature_levels import COST_LEVEL, LEVEL_0_23
 from node.language.messages import AttemptOccupancy
+from node.schema.feature_levels import COST_LEVEL, LEVEL_0_23
 
 
 class PutVaultRow(Command, frozen=True, tag=70):

@@ -8,6 +8,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.tenants import name_of
 from node.coordinator.run.extension_points import VersionRouter
 from node.coordinator.run.transition import Transition
 from node.coordinator.run.value_protection import ValueProtection
@@ -24,8 +25,7 @@ from node.coordinator.state.resources.workflows import (
     equivalent_plans_max,
 )
 from node.coordinator.state.state import State, StoredDefinition, decode_control
-from node.feature_levels import LABELS_LEVEL, LEVEL_0_24
-from node.tenants import name_of
+from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_24
 from thaiyyal.api.workflows.names import LIVE
 
 SIGNED_BY: Final = " signed by "

@@ -15,8 +15,8 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Attempt, Execution, InheritedProgress, Scope
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import spawn_values
-from node.feature_levels import LEVEL_0_23
 from node.language.messages import Wait
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) -> Wait:

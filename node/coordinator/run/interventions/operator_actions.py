@@ -40,8 +40,8 @@ from node.coordinator.state.executions.saga import Saga
 from node.coordinator.state.executions.scopes import is_stopping, scope_at, scopes_of
 from node.coordinator.state.state import PauseInfo, decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
-from node.feature_levels import ANALYTICS_LEVEL
 from node.language.messages import StepError
+from node.schema.feature_levels import ANALYTICS_LEVEL
 
 
 def pause_execution(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:

@@ -34,8 +34,8 @@ from node.coordinator.state.executions.scopes import held_bytes, steps_left, val
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import StoredDefinition, decrement_count
 from node.coordinator.state.timers import LATE_TIMER, TimerKey, TimerSet
-from node.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.language.messages import TRY_BITS
+from node.schema.feature_levels import INHERITED_DOUBT_LEVEL, LEVEL_0_23
 from node.values.policy_keys import compute_keys_or_shared
 
 

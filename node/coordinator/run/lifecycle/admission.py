@@ -35,8 +35,8 @@ from node.coordinator.state.flow_control.slots import (
 )
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
-from node.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.language.messages import StepError
+from node.schema.feature_levels import EARLY_SLOT_RELEASE_LEVEL, LEVEL_0_23
 from node.values.policy_keys import compute_keys_or_shared
 
 

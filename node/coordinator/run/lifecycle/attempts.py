@@ -34,8 +34,8 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import TimerKey, TimerSet
-from node.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
 from node.language.messages import SegmentResult
+from node.schema.feature_levels import ANALYTICS_LEVEL, IN_DOUBT_WRITES_LEVEL, LEVEL_0_23
 
 
 def leave_active(t: Transition, x: Execution, program: Program, attempt: Attempt) -> None:

@@ -25,9 +25,9 @@ from node.coordinator.state.executions.scopes import decided_status, scopes_of
 from node.coordinator.state.executions.start_options import StartOptions as StartOptions
 from node.coordinator.state.state import State
 from node.coordinator.state.timers import GATE_TIMER, TimerKey, TimerSet
-from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import array_of, fields_of, object_of
 
 KEY_IN_USE: Final = "key_in_use"

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of
 from node.coordinator.run.encoded_values import NIL, STARTED, truncate_error
 from node.coordinator.run.lifecycle.activation import accept, resume_step
 from node.coordinator.run.lifecycle.admission import begin, why_full
@@ -40,14 +41,13 @@ from node.coordinator.state.extensions import Extensions
 from node.coordinator.state.flow_control.slots import Ancestor, ancestors_of_child
 from node.coordinator.state.resources.workflows import NO_DRAW, draw_of, resolve
 from node.coordinator.state.state import StoredDefinition
-from node.feature_levels import LABELS_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.language import codec
 from node.language.input_names import misspelled_inputs
 from node.language.inputs import declared_inputs_of
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.control import DETACHED
+from node.schema.feature_levels import LABELS_LEVEL, LEVEL_0_23, LEVEL_0_24
 from node.telemetry.trace_ids import execution_span, with_parent_span
-from node.tenants import key_of
 from node.values.credentials import may_have_credentials
 from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
 from node.values.policy_keys import (

@@ -15,7 +15,7 @@ from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFI
 from node.coordinator.state.executions.key_index import BusinessKey
 from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 
 class KeyedRequest(Protocol):

@@ -8,8 +8,8 @@ from typing import Final
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.journal import SIGNALS_UNREAD, TASK_CUT_OFF, operation_entry
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import Turn
+from node.schema.feature_levels import LEVEL_0_24
 
 _SIGNAL_NAMES_MAX: Final = 20  # Changing this changes a rule of `apply`.
 

@@ -28,8 +28,8 @@ from node.coordinator.state.flow_control.slots import (
     workflow_name,
 )
 from node.coordinator.state.state import State, index_slots
-from node.feature_levels import LEVEL_0_23
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def settle_slots(t: Transition) -> None:

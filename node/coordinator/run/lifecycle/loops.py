@@ -48,15 +48,15 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
 from node.coordinator.state.timers import TimerKey, TimerSet
-from node.feature_levels import (
+from node.language import codec
+from node.language.messages import SegmentResult, Spawn, StepError
+from node.schema.feature_levels import (
     INHERITED_DOUBT_LEVEL,
     LEVEL_0_23,
     LONG_LOOPS_LEVEL,
     LOOP_CHECKS_LEVEL,
     RESUMABLE_LOOPS_LEVEL,
 )
-from node.language import codec
-from node.language.messages import SegmentResult, Spawn, StepError
 from node.values.references import array_of
 
 _OUTER: Final = codec.encode("outer")

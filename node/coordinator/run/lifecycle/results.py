@@ -37,9 +37,9 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.saga import PERSON, RESTARTED
 from node.coordinator.state.executions.scopes import is_stopping
 from node.coordinator.state.state import State
-from node.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.language.messages import SegmentResult, StepError, Wait
 from node.language.v2.steps.approval_forms import REMIND_S_MIN
+from node.schema.feature_levels import ERROR_PORT_VARIABLES_LEVEL
 from node.values.references import REFERENCE_MARKER, REFERENCE_MARKER_BYTE, is_object
 
 

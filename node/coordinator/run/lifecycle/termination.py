@@ -49,10 +49,10 @@ from node.coordinator.state.executions.scopes import (
 from node.coordinator.state.retention_rules import RetentionRule
 from node.coordinator.state.state import decrement_count
 from node.coordinator.state.timers import GATE_TIMER, LATE_TIMER, TimerKey, TimerSet
-from node.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 from node.language.durations import format_duration
 from node.language.messages import StepError
 from node.language.v2.steps.control import DETACHED
+from node.schema.feature_levels import LEVEL_0_23, RESUMABLE_LOOPS_LEVEL
 
 _CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
 

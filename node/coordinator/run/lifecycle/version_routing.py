@@ -9,7 +9,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
-from node.feature_levels import LABELS_LEVEL
+from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import VersionPin
 
 

@@ -40,11 +40,11 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry, o
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import steps_left
 from node.coordinator.state.flow_control.keyed_state import Key, KeyedLimitExceeded, owned_key, shared_key
-from node.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 from node.language import codec
 from node.language.durations import format_duration
 from node.language.messages import ControlPlan, StepError, Wait
 from node.language.v2.steps.tags import SET_TAGS, tags_max, why_tags_invalid
+from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_23
 
 _FOUND: Final = b"\x82\xa5found\xc3\xa5value"
 _NOT_FOUND: Final = b"\x82\xa5found\xc2\xa5value\xc0"

@@ -42,8 +42,8 @@ from node.coordinator.state.executions.recordings import NEEDS_IMAGE
 from node.coordinator.state.executions.scopes import times_migrated
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
-from node.feature_levels import RECORDING_LEVEL
 from node.language.messages import SegmentResult
+from node.schema.feature_levels import RECORDING_LEVEL
 
 PendingImage = tuple[Execution, int, int, bool, InheritedValues | None]
 """An image to take when the current command ends.

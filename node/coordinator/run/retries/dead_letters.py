@@ -39,9 +39,9 @@ from node.coordinator.state.executions.scopes import scope_at
 from node.coordinator.state.retention_rules import is_retained
 from node.coordinator.state.state import PauseInfo
 from node.coordinator.state.timers import TimerKey, TimerSet
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import SegmentResult, StepError
 from node.language.v2.steps.code import NONDETERMINISTIC
+from node.schema.feature_levels import LEVEL_0_24
 
 _RETENTION_EXTENSION_S: Final = 86_400.0
 

@@ -38,17 +38,17 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Scop
 from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_stopping, size_of
-from node.feature_levels import (
+from node.language import codec
+from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
+from node.language.mocks.sample_steps import ENDS_TEST_RUN
+from node.language.v2.steps.control import error_value
+from node.schema.feature_levels import (
     ERROR_PORT_VARIABLES_LEVEL,
     LEVEL_0_23,
     LEVEL_0_24,
     LOOP_FAILURE_ATTRIBUTION_LEVEL,
     TEMPLATES_LEVEL,
 )
-from node.language import codec
-from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError, Wait
-from node.language.mocks.sample_steps import ENDS_TEST_RUN
-from node.language.v2.steps.control import error_value
 from thaiyyal._backoff import backoff_s
 
 HANDED_OVER: Final = "handed_over"

@@ -27,14 +27,14 @@ from node.coordinator.state.executions.execution import Attempt, Execution, Loop
 from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import InDoubtWrite, RetainedKey, lost_key, place_key
-from node.feature_levels import (
+from node.language.messages import StepError
+from node.schema.feature_levels import (
     CONNECTIONS_LEVEL,
     IN_DOUBT_WRITES_LEVEL,
     INHERITED_DOUBT_LEVEL,
     LEVEL_0_23,
     LEVEL_0_24,
 )
-from node.language.messages import StepError
 
 REPEATABLE_S: Final = 23 * 3600
 """How long an in-doubt write stays repeatable. Services retain a key for at least a day after the attempt began."""

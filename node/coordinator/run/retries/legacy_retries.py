@@ -36,7 +36,7 @@ from node.coordinator.state.executions.retry_state import (
 )
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 Place = tuple[int, Path]  # (segment, loop path)
 

@@ -10,8 +10,8 @@ from node.coordinator.run.encoded_values import item_text
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.executions.execution import Scope
 from node.coordinator.state.executions.program import Program
-from node.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_24
 from node.language.messages import StepError
+from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, LEVEL_0_24
 from node.values.credentials import mask_credentials
 
 _ITEM_CHARS_MAX: Final = 1000

@@ -25,7 +25,7 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import RetryState
 from node.coordinator.state.executions.scopes import values_of
 from node.coordinator.state.state import State, StoredDefinition
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:

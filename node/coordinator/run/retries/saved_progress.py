@@ -23,7 +23,7 @@ from node.coordinator.state.executions.execution import (
 )
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_doomed, parent_scope, partial_body_bytes, spawn_values
-from node.feature_levels import LEVEL_0_23, LOOP_CHECKS_LEVEL, RESUMABLE_LOOPS_LEVEL
+from node.schema.feature_levels import LEVEL_0_23, LOOP_CHECKS_LEVEL, RESUMABLE_LOOPS_LEVEL
 
 STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
 """The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""

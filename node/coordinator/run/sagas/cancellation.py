@@ -25,8 +25,8 @@ from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.retry_state import place_key
 from node.coordinator.state.executions.saga import Saga
-from node.feature_levels import LEVEL_0_24
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_24
 
 STOPPED: Final = StepError("cancelled", "the step is no longer needed", None, retryable=False)
 

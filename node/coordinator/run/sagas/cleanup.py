@@ -38,9 +38,9 @@ from node.coordinator.state.executions.saga import (
     Saga,
 )
 from node.coordinator.state.executions.scopes import partial_body_bytes, scopes_of
-from node.feature_levels import LEVEL_0_24
 from node.language import codec
 from node.language.messages import StepError
+from node.schema.feature_levels import LEVEL_0_24
 
 
 def conclude(t: Transition, x: Execution, program: Program, outcome: str, error: StepError | None) -> None:

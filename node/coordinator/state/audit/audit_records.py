@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.caller import LoggedCaller
+from node.authorization.caller import LoggedCaller
 
 TEXT_CHARS_MAX: Final = 200
 """The maximum length of each string in a record, so that client-supplied names and ids cannot fill the log."""

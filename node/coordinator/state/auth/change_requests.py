@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 

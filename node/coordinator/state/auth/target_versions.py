@@ -16,6 +16,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import asdict
 
+from node.authorization.tenants import key_of
 from node.coordinator.state.auth.change_requests import ChangeRequest
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.cluster.members import PauseInfo
@@ -23,7 +24,6 @@ from node.coordinator.state.extensions import Extension
 from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import VersionedRows, encode
-from node.tenants import key_of
 
 EXECUTIONS: Final = "executions"
 RULES: Final = "rules"

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from node.coordinator.state.cluster.trust import Trust, trust_after_removal
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, SingleRowTable, Table
-from node.feature_levels import BASE_LEVEL
-from node.resource_offer import ResourceOffer
+from node.schema.feature_levels import BASE_LEVEL
+from node.schema.resource_offer import ResourceOffer
 
 Role = Literal["voter", "worker"]
 TokenRole = Literal["voter", "worker", "any"]

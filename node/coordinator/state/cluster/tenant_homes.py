@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.caller import NO_EPOCH, Caller
+from node.authorization.caller import NO_EPOCH, Caller
 from node.coordinator.state.tables import Rows, Table
 from node.errors import WrongPartition
 

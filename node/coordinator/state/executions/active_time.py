@@ -14,7 +14,7 @@ from node.coordinator.state.executions.execution import Execution, Gate, Stage, 
 from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.state import State
-from node.feature_levels import LEVEL_0_23
+from node.schema.feature_levels import LEVEL_0_23
 
 DECLARED_STAGES: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.BREAKPOINT, Stage.CHILD})
 """Backoff, limits, circuit breakers and dead letters are not among these, because a worse version causes them."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.coordinator.state.resources.payloads import PayloadTable
 from node.coordinator.state.tables import Rows, Table
 

@@ -23,7 +23,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Columns, Rows, Table
 from node.values.references import (

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
+from node.coordinator.state.number_set import NumberSet
 from node.coordinator.state.schema import Schema, Tables
 from node.coordinator.state.state import State
 from node.coordinator.state.store import history, live, records, rewritten
@@ -29,7 +30,6 @@ from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import open_reader
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
-from node.number_set import NumberSet
 
 LIVE_FORMAT: Final = live._FORMAT
 HISTORY_FORMAT: Final = history._FORMAT

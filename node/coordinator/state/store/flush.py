@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from node.authorization.tenants import key_of
 from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.execution import Execution, encode_execution
@@ -29,9 +30,8 @@ from node.coordinator.state.state import State
 from node.coordinator.state.store.history_pages import ImportedPage
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
-from node.feature_levels import LEVEL_0_23
 from node.language.messages import ControlPlan
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_23
 
 ShouldSleep = Callable[[float], bool]
 """Decides whether a waiting execution leaves memory, given the seconds until its first timer, which may be `inf`."""

@@ -21,10 +21,12 @@ from weakref import WeakSet
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.executions.sleep import BUSINESS_KEY_TAG
+from node.coordinator.state.number_set import NumberSet
 from node.coordinator.state.store import analytics_backlog, audit, recording_rows, records, rewritten
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.history_pages import HistoryPage, HistoryPlan, HistoryRow
@@ -34,8 +36,6 @@ from node.coordinator.state.store.retention import CountLimit, HistoryRetention
 from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.coordinator.state.store.text_search import folded, has_text
-from node.number_set import NumberSet
-from node.tenants import key_of, name_of
 
 _FORMAT: Final = 2  # format 1 had no gap and was always complete
 _FORMATS_READ: Final = (1, 2)

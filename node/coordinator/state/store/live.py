@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from node.authorization.tenants import key_of
 from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.executions.sleeping_rows import (
     INDEXES,
@@ -39,8 +40,7 @@ from node.coordinator.state.store.sqlite import (
     open_reader,
 )
 from node.coordinator.state.tables import OnDiskRows, SqliteTable
-from node.feature_levels import BASE_LEVEL
-from node.tenants import key_of
+from node.schema.feature_levels import BASE_LEVEL
 
 _FORMAT: Final = 2  # format 1 had no members, tokens or HTTP clients; they load as empty
 _FORMATS_READ: Final = (1, 2)

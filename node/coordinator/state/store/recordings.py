@@ -26,6 +26,7 @@ from node.coordinator.state.executions.recordings import (
     encode_recorded_events,
     parts_of,
 )
+from node.coordinator.state.number_set import NumberSet
 from node.coordinator.state.store.recording_rows import (
     HEAD,
     MOVES_MAX,
@@ -38,7 +39,6 @@ from node.coordinator.state.store.recording_rows import (
     part_key,
 )
 from node.coordinator.state.store.sqlite import insert_rows
-from node.number_set import NumberSet
 
 _IN_HEAD_BYTES_MAX: Final = 2048  # a head is rewritten with each further part
 _DELETE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms

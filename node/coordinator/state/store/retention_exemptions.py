@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.state.executions.execution import Execution
-from node.tenants import key_of, name_of
 
 
 @dataclass(frozen=True, slots=True)

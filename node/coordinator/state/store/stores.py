@@ -27,6 +27,7 @@ from node.coordinator.state.effects import FeatureRecord, FinishedExecution
 from node.coordinator.state.executions.compensable_children import COMPENSABLE_CHILDREN
 from node.coordinator.state.executions.execution import Execution
 from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
+from node.coordinator.state.number_set import NumberSet
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import State
 from node.coordinator.state.store import tenant_history
@@ -43,8 +44,7 @@ from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, Retent
 from node.coordinator.state.store.sqlite import is_corruption, naming_damage, replacement_advice
 from node.coordinator.state.tables import OnDiskRows, encode
 from node.errors import Unavailable
-from node.feature_levels import RECORDING_LEVEL
-from node.number_set import NumberSet
+from node.schema.feature_levels import RECORDING_LEVEL
 
 log = logging.getLogger(__name__)
 

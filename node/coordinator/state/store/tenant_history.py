@@ -10,7 +10,8 @@ import sqlite3
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
+from node.authorization.tenants import name_of
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.store import records
@@ -26,7 +27,6 @@ from node.coordinator.state.store.recording_rows import (
     part_key,
 )
 from node.coordinator.state.store.rewritten import AMENDED_AT_SQL, REWRITTEN_AT_SQL, TABLES
-from node.tenants import name_of
 
 ROWS_MAX: Final = 2000
 """The most rows that one call scans or deletes."""

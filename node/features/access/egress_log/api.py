@@ -18,7 +18,6 @@ from node.authorization.permissions import Permission
 from node.authorization.policies import PoliciesInvalid, parse_policies, rules_bytes_max
 from node.authorization.step_evaluator import StepAction, StepPolicyEvaluator
 from node.errors import Conflict, Problem, RequestInvalid, Unavailable
-from node.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.egress_log.background import EgressLogRecorder
 from node.features.access.egress_log.queries import EgressLogEntry, EgressLogView, GetEgressLog
 from node.features.access.egress_log.report import (
@@ -28,7 +27,8 @@ from node.features.access.egress_log.report import (
     merge_entries,
     suggest_policies,
 )
-from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fields, schema_name
+from node.schema.feature_levels import EGRESS_LOG_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, from_fields, schema_name
 
 TAG: Final = "access"
 

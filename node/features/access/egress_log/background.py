@@ -16,12 +16,11 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import INLINE_WORKFLOW
-from node.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.audit import ReportedCall, clean
+from node.coordinator.state.audit.audit_records import ReportedCall, clean
 from node.errors import ThaiyyalError, WrongPartition
-from node.feature_levels import EGRESS_LOG_LEVEL
 from node.features.access.egress_log.buffer import EgressBuffer, EgressKey, EgressStats
 from node.features.access.egress_log.queries import ReportEgress
 from node.features.access.egress_log.state import (
@@ -35,6 +34,7 @@ from node.features.access.egress_log.state import (
 )
 from node.features.access.egress_log.suggestions import NO_PORT, redact_secrets, suggest_fix
 from node.language.messages import try_number_of
+from node.schema.feature_levels import EGRESS_LOG_LEVEL
 from node.worker.broker.access_broker import AccessEvent, AccessSession, StepRefused, refusal_text
 from node.worker.messages import LogLine
 

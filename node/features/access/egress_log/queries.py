@@ -15,9 +15,8 @@ from node.authorization.permissions import Permission
 from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import actions_of
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.authorization import workflow_of
-from node.feature_levels import EGRESS_LOG_LEVEL
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.auth.rbac import ALL
 from node.features.access.egress_log.state import (
     EGRESS_LOG,
     RETENTION_S,
@@ -26,9 +25,10 @@ from node.features.access.egress_log.state import (
     RecordEgress,
     observations_max,
 )
+from node.schema.feature_levels import EGRESS_LOG_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ReportEgress(Mutation[None], frozen=True, tag=176):

@@ -9,11 +9,14 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from node.authorization.step_evaluator import StepAction
-from node.coordinator.interface.resources import StoredWorkflow
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import InternalCommand, Reference, Rows, Table
-from node.feature_levels import EGRESS_LOG_LEVEL
-from node.tenants import key_of
+from node.authorization.tenants import key_of
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.references import Reference
+from node.coordinator.state.resources.workflows import StoredWorkflow
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import EGRESS_LOG_LEVEL
 
 RETENTION_S: Final = 100 * 86400.0
 """The retention time after the last use, long enough for workflows that run once a quarter."""

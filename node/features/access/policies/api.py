@@ -28,7 +28,7 @@ from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permi
 from node.authorization.policies import BUILT_IN, load_policies, rules_bytes_max
 from node.authorization.step_evaluator import StepAction
 from node.authorization.step_schema import STEP_RESOURCE_TYPES
-from node.coordinator.interface.access import ALL, PolicyText
+from node.coordinator.state.auth.rbac import ALL, PolicyText
 from node.errors import AgreementNeeded, ThaiyyalError
 from node.features.access.policies.deploy_notes import deploy_notes, policy_deploy_notes
 from node.features.access.policies.impact_analysis import CHANGES_LISTED_MAX, find_changed_decisions
@@ -62,7 +62,7 @@ from node.features.access.policies.step_explanations import (
     referenced_steps,
     step_policy_notes,
 )
-from node.json_fields import Doc, JsonName, Schema, from_fields
+from node.schema.json_fields import Doc, JsonName, Schema, from_fields
 
 TAG: Final = "access"
 

@@ -13,17 +13,18 @@ from contextlib import suppress
 from typing import Final, Self
 
 from node.api.shared.queries import ListPermissions
+from node.authorization.caller import Caller, current_caller
 from node.authorization.evaluator import AuthorizationDecision, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import Caller, current_caller
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.authorization import Authorizer, caller_cache_key
+from node.coordinator.leader.security.authorization_context import caller_cache_key
+from node.coordinator.leader.security.authorizer import Authorizer
 from node.errors import ThaiyyalError, Unavailable
-from node.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
+from node.schema.feature_levels import ACCESS_POLICIES_LEVEL, UNANNOUNCED_LEVEL
 
 CACHE_TTL_S: Final = 5.0
 USAGE_REPORT_INTERVAL_S: Final = 60.0

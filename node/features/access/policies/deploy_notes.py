@@ -10,7 +10,7 @@ from typing import Any, Final
 from node.api.call import Call
 from node.authorization.permissions import Permission
 from node.authorization.policies import AccessPolicy
-from node.coordinator.interface.access import ALL
+from node.coordinator.state.auth.rbac import ALL
 from node.errors import ThaiyyalError
 from node.features.access.egress_log.queries import requires_sandbox
 from node.features.access.policies.queries import GetPolicies

@@ -14,18 +14,19 @@ from msgspec.structs import replace
 from node.api.auth.policy_checks import resource_of_route
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
+from node.authorization.caller import Caller, acting_as
 from node.authorization.evaluator import SOME, TENANT, AuthorizationDecision, PolicyEvaluator, PolicyResource
-from node.caller import Caller, acting_as
-from node.coordinator.interface.audit import DONE, AuditRecord, record_of
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.commands import SIGNED_BY, affected_execution, intervention_kind
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.run.commands.interventions import affected_execution, intervention_kind
+from node.coordinator.run.commands.workflows import SIGNED_BY
+from node.coordinator.state.audit.audit_records import DONE, AuditRecord, record_of
 from node.errors import ThaiyyalError
 from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _SCANNED_MAX: Final = 200_000
 """The maximum number of records to scan. They take about half a second of the leader's time, in slices."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import RECOVERY, Caller, current_caller
 from node.authorization.evaluator import (
     CLUSTER,
     TENANT,
@@ -31,13 +32,14 @@ from node.authorization.policies import (
     merge_policies,
     parse_policies,
 )
-from node.caller import RECOVERY, Caller, current_caller
+from node.authorization.tenants import key_of
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.partitions.access_copies import EXPIRED_TEXT
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.access import ALL, ALL_TENANTS, PolicyText, TemporaryGrant
-from node.coordinator.interface.approvals import login_of, names_of
-from node.coordinator.interface.authorization import grant_applies_to
+from node.coordinator.leader.security.authorization_context import grant_applies_to
+from node.coordinator.run.approvals.decisions import login_of, names_of
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
 from node.errors import (
     AgreementNeeded,
     Conflict,
@@ -47,20 +49,19 @@ from node.errors import (
     RequestInvalid,
     Unavailable,
 )
-from node.feature_levels import (
+from node.features.access.policies import state as commands
+from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
+from node.features.access.policies.token_names import check_token_exists
+from node.schema.feature_levels import (
     ACCESS_POLICIES_LEVEL,
     CONNECTIONS_LEVEL,
     LEVEL_0_23,
     LEVEL_0_24,
     STEP_POLICIES_LEVEL,
 )
-from node.features.access.policies import state as commands
-from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
-from node.features.access.policies.token_names import check_token_exists
-from node.tenants import key_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 GRANT_S_MAX: Final = 30 * 86400.0
 LOOKED_UP_MAX: Final = 100

@@ -10,7 +10,7 @@ from msgspec import Struct
 from node.authorization.permissions import ROLES
 from node.authorization.step_evaluator import StepAction
 from node.features.access.policies.queries import GrantView
-from node.json_fields import (
+from node.schema.json_fields import (
     Count,
     Doc,
     Envelope,

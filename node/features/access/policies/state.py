@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.access import ALL, PolicyText, TemporaryGrant
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand
-from node.feature_levels import ACCESS_POLICIES_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.schema.feature_levels import ACCESS_POLICIES_LEVEL
 
 
 class PutPolicies(Command, frozen=True, tag=140):

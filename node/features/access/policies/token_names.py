@@ -8,14 +8,14 @@ from __future__ import annotations
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.caller import Caller
-from node.coordinator.interface.access import ALL_TENANTS
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import RequestInvalid
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 def check_token_exists(leader: Coordinator, caller: Caller, who: str) -> None:

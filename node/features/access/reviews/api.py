@@ -23,10 +23,9 @@ from node.api.responses.replies import AnyReply, as_json
 from node.api.router import Route
 from node.api.shared.partitions import UnavailablePartitions, query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.approvals import login_of
+from node.coordinator.run.approvals.decisions import login_of
+from node.coordinator.state.auth.rbac import ALL
 from node.errors import Conflict
-from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.access.reviews.entries import AccessReviewEntry, deny_all_policy
 from node.features.access.reviews.queries import (
     FindReviewEntries,
@@ -35,7 +34,8 @@ from node.features.access.reviews.queries import (
     ListReviewEntries,
     RecordReviewDecisions,
 )
-from node.json_fields import Doc, NullIfEmpty, Timestamp, from_fields, schema_name
+from node.schema.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Doc, NullIfEmpty, Timestamp, from_fields, schema_name
 
 TAG: Final = "access"
 

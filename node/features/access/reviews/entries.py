@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import Struct
 
+from node.authorization.caller import Caller
 from node.authorization.cedar import policies_by_name
 from node.authorization.permissions import Permission, list_permissions, permits
 from node.authorization.policies import load_policies
-from node.caller import Caller
-from node.coordinator.interface.access import ALL
+from node.coordinator.state.auth.rbac import ALL
 from node.features.access.reviews.external_users import find_external_users
 from node.features.access.reviews.state import REVIEW_DECISIONS, AccessReviewDecision
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 ReviewEntryKind = Literal["token", "grant", "person", "signer"]
 SIGNER: Final = "signer:"

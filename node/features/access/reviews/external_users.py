@@ -10,14 +10,15 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.authorization.permissions import role_in
-from node.coordinator.interface.access import ALL, EXTERNAL_LOGIN_PREFIXES
-from node.coordinator.interface.audit import CLUSTER, record_of
+from node.coordinator.state.audit.audit_records import CLUSTER, record_of
+from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
+from node.coordinator.state.auth.rbac import ALL
 from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 LOOKBACK_S: Final = 366 * 86_400.0
 users_max: Final = 10_000

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller, current_caller
 from node.authorization.evaluator import TENANT
-from node.caller import Caller, current_caller
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.access import ALL, PolicyText
+from node.coordinator.state.auth.rbac import ALL, PolicyText
 from node.errors import Forbidden, NotFound
 from node.features.access.reviews import state
 from node.features.access.reviews.entries import (
@@ -22,7 +22,7 @@ from node.features.access.reviews.entries import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class AccessReviewPage(Struct, frozen=True, array_like=True):

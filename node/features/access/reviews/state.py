@@ -6,10 +6,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Rows, Table
-from node.feature_levels import COMPLIANCE_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 decisions_max: Final = 50_000
 """The limit across all tenants, at about 200 bytes each. Beyond it, the oldest tenth is deleted."""

@@ -14,11 +14,11 @@ from node.api.call import Call
 from node.api.openapi.schema import UPDATE_PROBLEMS
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.access import api_tokens
+from node.coordinator.state.auth import api_tokens
 from node.errors import Conflict
-from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions.background import SessionService
-from node.json_fields import Doc, Envelope, Timestamp
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Doc, Envelope, Timestamp
 
 TAG: Final = "login"
 

@@ -13,17 +13,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Self, cast
 
-from node import clocks
 from node.api.auth.authentication import SESSION_PREFIX, Unauthenticated
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.partitions.access_copies import AccessCopies
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.queries import LeaderCaller, Query
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Command
+from node.coordinator.state.commands import Command
+from node.coordinator.state.state import State
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.features.access.sessions.queries import (
     CreateSessionRequest,
     EndSessionRequest,
@@ -33,6 +31,8 @@ from node.features.access.sessions.queries import (
 )
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession, ConsoleSessions
 from node.features.access.sessions.state import EndSession as EndSessionCommand
+from node.schema.feature_levels import LEVEL_0_23, UNANNOUNCED_LEVEL
+from node.system import clocks
 
 CACHE_S: Final = 5.0
 _CACHED_MAX: Final = 10_000

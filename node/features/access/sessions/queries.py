@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions import state as commands
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession
+from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class FindSession(Query[ConsoleSession | None], frozen=True, tag=1):

@@ -20,12 +20,12 @@ from node.api.responses.json_types import render
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import Reply, as_json
 from node.api.router import Route
+from node.authorization.caller import Caller, set_caller
 from node.authorization.permissions import Permission
-from node.caller import Caller, set_caller
-from node.coordinator.interface.access import ALL_TENANTS
-from node.coordinator.interface.audit import CLUSTER, DONE, ReportedCall
-from node.feature_levels import LEVEL_0_23
-from node.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Doc, Envelope, Rounded, Seconds, from_fields
 
 TAG: Final = "login"
 TAG_ABOUT: Final = "Single sign-on (OpenID Connect) for the CLI and the console"

@@ -19,17 +19,12 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.partitions import query_partitions
+from node.authorization.caller import person_of
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import ROLES, Permission, list_permissions
-from node.caller import person_of
-from node.coordinator.interface.access import (
-    ALL_TENANTS,
-    QUOTA_ADMISSION_FIELDS,
-    QUOTA_SCHEDULING_FIELDS,
-    Quota,
-)
+from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import NotFound, Problem
-from node.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
 from node.features.access.policies.deploy_notes import deploy_notes
 from node.features.access.tokens.background import ApiAccess
 from node.features.access.tokens.leader import GrantableRole, needs_cost_level
@@ -47,8 +42,9 @@ from node.features.access.tokens.responses import (
     TokenResponse,
     WhoAmI,
 )
-from node.json_fields import from_fields
 from node.language.policies import policy, resources
+from node.schema.feature_levels import COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
+from node.schema.json_fields import from_fields
 
 TAG: Final = "access"
 TAG_ABOUT: Final = "API tokens and tenant quotas"

@@ -23,10 +23,9 @@ from typing import Any, Final, Self
 import msgspec
 from msgspec import Struct
 
-from node import clocks
 from node.api.auth.authentication import TENANT_NAME, printable
+from node.authorization.caller import Caller, acting_as, current_caller
 from node.authorization.permissions import ROLES
-from node.caller import Caller, acting_as, current_caller
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
@@ -34,14 +33,8 @@ from node.cluster.partitions.access_copies import AccessCopies
 from node.cluster.read_context import allows_local_reads
 from node.cluster.rpc.leader_client import LeaderClient
 from node.cluster.rpc.wire import decoded
-from node.coordinator.interface.access import (
-    ALL_TENANTS,
-    API_TOKENS,
-    QUOTA_SCHEDULING_FIELDS,
-    ApiToken,
-    Quota,
-    new_secret,
-)
+from node.coordinator.state.auth.access import API_TOKENS, QUOTA_SCHEDULING_FIELDS, Quota
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken, new_secret
 from node.errors import (
     Forbidden,
     NotFound,
@@ -52,6 +45,7 @@ from node.errors import (
     Unavailable,
 )
 from node.features.access.tokens.leader import AccessRegistry, GrantableRole, may_see
+from node.system import clocks
 
 log = logging.getLogger(__name__)
 

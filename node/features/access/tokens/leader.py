@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller, current_caller
 from node.authorization.permissions import ROLES, Permission, permits, role_rank
-from node.caller import Caller, current_caller
-from node.coordinator.interface.access import (
+from node.coordinator.run import commands as c
+from node.coordinator.state.auth.access import (
     NO_QUOTA,
     QUOTA_ADMISSION_FIELDS,
     QUOTA_SCHEDULING_FIELDS,
-    ApiToken,
     Quota,
 )
-from node.coordinator.interface.commands import commands as c
+from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
-from node.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
 from node.features.access.tokens.state import ApiTokensUsed, CreateApiToken, RevokeApiToken
+from node.schema.feature_levels import APPROVAL_QUORUM_LEVEL, COST_LEVEL, GRAPHQL_LEVEL, LEVEL_0_24
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 GrantableRole = tuple[str, float]

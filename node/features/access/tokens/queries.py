@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from node.authorization.caller import current_caller
 from node.authorization.permissions import ROLES
-from node.caller import current_caller
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.access import Quota
+from node.coordinator.state.auth.access import Quota
 from node.errors import Forbidden, NotFound
 from node.features.access.tokens import state as commands
 from node.features.access.tokens.leader import GrantableRole, grantable_role, may_see
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class GetGrantableRole(Query[GrantableRole], frozen=True, tag=1):

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Struct
 
 from node.authorization.permissions import ROLES, Permission
-from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Schema, Timestamp, schema_name
+from node.schema.json_fields import Count, Doc, Envelope, NullIfEmpty, Schema, Timestamp, schema_name
 
 RoleName = Annotated[str, Schema(enum=list(ROLES))]
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.access import ApiToken
-from node.coordinator.interface.state import ApplyContext, CommandResponse
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.refusal import Refusal
+from node.schema.feature_levels import LEVEL_0_23
 
 
 class ConfirmApiToken(Command, frozen=True, tag=481):

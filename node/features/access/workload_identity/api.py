@@ -17,7 +17,7 @@ from node.features.access.workload_identity.background import WorkloadIdentitySe
 from node.features.access.workload_identity.queries import PublishedWorkloadKeys, RotateWorkloadKeysRequest
 from node.features.access.workload_identity.rotation import ends_at
 from node.features.access.workload_identity.spiffe_ids import common_name, spiffe_id
-from node.json_fields import Doc, JsonName, NullIfEmpty, OmitIfNone, Timestamp
+from node.schema.json_fields import Doc, JsonName, NullIfEmpty, OmitIfNone, Timestamp
 
 TAG: Final = "names"
 TAG_ABOUT: Final = "Workload identity for steps, and the public keys that verify it"

@@ -13,7 +13,6 @@ from node.authorization.audiences import CERTIFICATE_AUDIENCE
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
-from node.feature_levels import UNANNOUNCED_LEVEL, WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.key_manager import WorkloadKeyManager
 from node.features.access.workload_identity.queries import (
     PUBLISHED,
@@ -24,6 +23,7 @@ from node.features.access.workload_identity.queries import (
 )
 from node.features.access.workload_identity.signer import WorkloadCredentialSigner, names_per_s_max
 from node.features.access.workload_identity.state import get_issuer_state
+from node.schema.feature_levels import UNANNOUNCED_LEVEL, WORKLOAD_IDENTITY_LEVEL
 from node.worker.broker.access_broker import AccessSession
 
 SIGN_TIMEOUT_S: Final = 30.0

@@ -16,14 +16,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.beat import until_beat
 from node.cluster.background import NodeContext
 from node.cluster.partitions.calls import UPDATE_SHARED_DATA
 from node.cluster.partitions.directory import DEFAULT_PARTITION
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.tables import encode
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.tables import encode
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
-from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
 from node.features.access.workload_identity.keyring import WorkloadKeyring
 from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
 from node.features.access.workload_identity.queries import (
@@ -38,7 +36,9 @@ from node.features.access.workload_identity.state import (
     WorkloadIssuerState,
     get_issuer_state,
 )
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.schema.feature_levels import WORKLOAD_IDENTITY_LEVEL
+from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
 

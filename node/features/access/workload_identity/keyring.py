@@ -8,11 +8,11 @@ import os
 from pathlib import Path
 from typing import Final
 
-from node.disk import sync_path
 from node.errors import Unavailable
 from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
 from node.identity.authority import PEM_BYTES_MAX
 from node.identity.identity import make_directory, write_new
+from node.system.disk import sync_path
 
 log = logging.getLogger(__name__)
 

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.rpc.queries import Mutation
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.features.access.workload_identity import state
 from node.worker.messages import TaskKey
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 SIGN: Final = "names.sign"  # To the leader: returns a `WorkloadCredential`.
 PUBLISHED: Final = "names.published"  # To the leader: returns `PublishedWorkloadKeys`.

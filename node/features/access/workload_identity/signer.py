@@ -14,14 +14,14 @@ import msgspec
 
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.authorization.audiences import CERTIFICATE_AUDIENCE, STORE_AUDIENCE, audience_error
+from node.authorization.caller import Caller
 from node.authorization.evaluator import AuthorizationDecision
 from node.authorization.step_evaluator import StepAction, StepPrincipal, default_decision
-from node.caller import Caller
 from node.cluster.background import NodeContext
-from node.coordinator.interface.audit import CLUSTER, ReportedCall
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.state import ReadyAttempt
-from node.coordinator.interface.tasks import workflow_for_steps
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.workers.task_builder import workflow_for_steps
+from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
+from node.coordinator.state.effects import ReadyAttempt
 from node.errors import NotLeader, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.access.workload_identity import documents
 from node.features.access.workload_identity.key_manager import WorkloadKeyManager

@@ -7,9 +7,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
-from node.feature_levels import WORKLOAD_IDENTITY_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import WORKLOAD_IDENTITY_LEVEL
 
 _ROW_KEY: Final = "issuer"
 

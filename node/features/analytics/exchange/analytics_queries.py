@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, WithheldValue
+from node.api.shared.analytics_query import AnalyticsQuery, WithheldValue
 from node.errors import Forbidden, NotFound, TooLarge, Unavailable
 from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.state import ConvertedLog

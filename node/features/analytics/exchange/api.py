@@ -14,7 +14,6 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, AnalyticsResult, Freshness, TenantScope
 from node.api.call import Call
 from node.api.openapi.schema import (
     CREATE_PROBLEMS,
@@ -31,6 +30,7 @@ from node.api.shared.analytics import (
     tenant_scope_of,
     with_other_partitions,
 )
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsResult, Freshness, TenantScope
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.errors import (
@@ -42,7 +42,6 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
 )
-from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.api_helpers import Period, tables_of
 from node.features.analytics.background import AnalyticsService
 from node.features.analytics.exchange import limits
@@ -67,7 +66,8 @@ from node.features.analytics.exchange.state import ConvertedLog, ImportedLog
 from node.features.analytics.process.supervisor import work_folder
 from node.features.analytics.schema import LOG_PREFIX
 from node.features.analytics.store.parts import day_text
-from node.json_fields import Count, Doc, Envelope, Flattened, Timestamp, from_fields, schema_name
+from node.schema.feature_levels import ANALYTICS_LEVEL
+from node.schema.json_fields import Count, Doc, Envelope, Flattened, Timestamp, from_fields, schema_name
 from thaiyyal.api.analytics.files import EXPORT_HEADER
 
 __all__ = ["delete_log", "export", "get_file", "get_files", "get_logs", "put_log"]

@@ -19,8 +19,7 @@ from typing import Final
 
 import msgspec
 
-from node.beat import until_beat
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.analytics.exchange.state import IMPORTED_LOGS, ImportedLog
 from node.features.analytics.ingestion_manager import IngestionManager
@@ -34,6 +33,7 @@ from node.features.analytics.query_executor import fetch_leader_position
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.store import jobs
 from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER, TablePart
+from node.system.beat import until_beat
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.caller import resolve_actor
+from node.authorization.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound
 from node.features.analytics.exchange import limits, state
@@ -12,7 +12,7 @@ from node.features.analytics.exchange.state import IMPORTED_LOGS, ConvertedLog, 
 from node.features.analytics.schema import LOG_PREFIX
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["DeleteImportedLogMutation", "ListImportedLogs", "PutImportedLogMutation"]
 

@@ -9,11 +9,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
-from node.feature_levels import ANALYTICS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
 from node.features.analytics.exchange import limits
 from node.features.analytics.store.parts import TablePart
+from node.schema.feature_levels import ANALYTICS_LEVEL
 
 __all__ = ["IMPORTED_LOGS", "DeleteImportedLog", "PutImportedLog"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from node.analytics_query import AnalyticsQuery
+from node.api.shared.analytics_query import AnalyticsQuery
 from node.features.analytics.insights.anomalies import (
     AnomalyReport,
     AnomalyScope,

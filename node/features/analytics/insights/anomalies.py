@@ -26,7 +26,7 @@ from node.features.analytics.insights.outlier_detection import (
 )
 from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, period_condition
 from node.features.analytics.schema import DAY_S, RUN, TEST_RUN
-from node.json_fields import Convert, Count, Doc, Flattened, Seconds, Timestamp
+from node.schema.json_fields import Convert, Count, Doc, Flattened, Seconds, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews

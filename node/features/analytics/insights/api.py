@@ -34,7 +34,7 @@ from node.features.analytics.insights.paths import variants_max
 from node.features.analytics.insights.periods import PERIOD_FORMATS, parse_named_period
 from node.features.analytics.insights.scope import InsightScope
 from node.features.analytics.schema import DAY_S, LOG_PREFIX
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 __all__ = ["get_anomalies", "get_comparison", "get_paths", "get_time"]
 

@@ -13,8 +13,8 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
 
-from node.coordinator.interface.statistics import wilson
-from node.json_fields import Doc, schema_name
+from node.coordinator.prediction.proportions import wilson
+from node.schema.json_fields import Doc, schema_name
 
 CONFIDENCE: Final = 0.95
 executions_min: Final = 30

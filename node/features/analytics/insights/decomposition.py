@@ -30,7 +30,7 @@ from node.features.analytics.insights.confidence_intervals import (
     variance_of_difference,
 )
 from node.features.analytics.insights.scope import ratio
-from node.json_fields import After, Count, Internal
+from node.schema.json_fields import After, Count, Internal
 
 GROUPS: Final = 64
 _GROUPS_MIN: Final = 16

@@ -14,7 +14,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Struct
 
-from node.json_fields import Convert, Count, Doc, Timestamp
+from node.schema.json_fields import Convert, Count, Doc, Timestamp
 
 HOUR_S: Final = 3600
 WEEK_HOURS: Final = 168

@@ -16,7 +16,7 @@ from msgspec import Struct
 from node.features.analytics import limits
 from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, InsightScope, steps_max
 from node.features.analytics.schema import EXECUTIONS, STEPS
-from node.json_fields import Count, Seconds
+from node.schema.json_fields import Count, Seconds
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Struct
 
-from node.analytics_query import Freshness
+from node.api.shared.analytics_query import Freshness
 from node.features.analytics.insights.anomalies import AnomalyReport
 from node.features.analytics.insights.comparison import ScopeComparison
 from node.features.analytics.insights.confidence_intervals import CONFIDENCE, EstimatedDifference
@@ -21,7 +21,7 @@ from node.features.analytics.insights.scope import (
     ratio,
 )
 from node.features.analytics.insights.time_spent import BucketTimeBreakdown, SlowExecution, TimeBreakdown
-from node.json_fields import After, Count, Doc, Flattened, Schema, Seconds, from_fields, schema_name
+from node.schema.json_fields import After, Count, Doc, Flattened, Schema, Seconds, from_fields, schema_name
 
 _CATEGORY_NAMES: Final = tuple(kind.removesuffix("_s") for kind in TIME_COLUMNS)
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Struct
 
 from node.features.analytics.schema import EXECUTIONS, LOG_PREFIX, TEST_RUN, TableSchema
-from node.json_fields import After, Convert, Count, Seconds, Timestamp
+from node.schema.json_fields import After, Convert, Count, Seconds, Timestamp
 
 
 class TimeCategories(NamedTuple):

@@ -25,7 +25,7 @@ from node.features.analytics.insights.scope import (
     steps_max,
 )
 from node.features.analytics.schema import EXECUTIONS, STEPS, WAITS
-from node.json_fields import After, Count, Flattened, Internal, Seconds, Timestamp
+from node.schema.json_fields import After, Count, Flattened, Internal, Seconds, Timestamp
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import AnalyticsViews

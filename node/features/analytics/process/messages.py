@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 from msgspec import Raw, Struct
 
-from node.analytics_query import DataGap, WithheldValue
-from node.failure import SerializedError
+from node.api.shared.analytics_query import DataGap, WithheldValue
+from node.errors.serialization import SerializedError
 from node.features.analytics.store.jobs import AnyIngesterJob, IngesterContext
 
 INGESTER = "keeper"

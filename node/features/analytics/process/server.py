@@ -28,7 +28,7 @@ from typing import Final
 import msgspec
 
 from node.errors import StorageFull, ThaiyyalError, TooLarge, Unavailable
-from node.failure import serialize_error
+from node.errors.serialization import serialize_error
 from node.features.analytics import limits
 from node.features.analytics.analytics_queries import Select, decode_analytics_query
 from node.features.analytics.process.engine import Connection, connect, duckdb_error
@@ -42,7 +42,7 @@ from node.features.analytics.process.messages import (
 from node.features.analytics.process.tables import AnalyticsViews
 from node.features.analytics.store.catalog import PartCatalog
 from node.features.analytics.store.parts import TablePart, is_file_intact
-from node.framing import (
+from node.supervision.framing import (
     node_stream,
     read_frame,
     report_ready,

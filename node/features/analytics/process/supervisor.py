@@ -23,10 +23,10 @@ from node.errors import Overloaded, StorageFull, TooLarge, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.process.messages import READER, JobResponse
 from node.features.analytics.store.parts import WORK_FOLDER
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperPool,
     HelperProcess,
     SupervisedHelper,

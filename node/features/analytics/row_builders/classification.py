@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import Final
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, operation_of
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.language.classification.declarations import PERSONAL
 from node.language.classification.propagation import ClassPropagator
 from node.language.definition import LoadError

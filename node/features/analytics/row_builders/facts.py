@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.language import codec
 from node.language.classification.declarations import EVERY_INPUT
 from node.language.messages import ControlPlan

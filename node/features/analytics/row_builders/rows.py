@@ -5,11 +5,11 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Final
 
-from node.coordinator.interface.executions import EntryKind, timings_of
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.usage import add_quantities, decode_usage, per_second
-from node.coordinator.interface.views import is_test_run
-from node.execution_duration import duration_s
+from node.coordinator.engine import is_test_run
+from node.coordinator.state.cost.usage import add_quantities, decode_usage, per_second
+from node.coordinator.state.executions.duration import duration_s
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import EntryKind, timings_of
 from node.features.analytics.row_builders.timeline import (
     CLEANUP_WAIT,
     LIMIT_WAITS,

@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, Steps, operation_of
-from node.coordinator.interface.rules import PROGRESS
-from node.coordinator.interface.state import Stage
+from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, Steps, operation_of
 from node.language.messages import ControlPlan
 
 LIMIT_WAITS: Final = frozenset({"slot", "rate", "breaker", "gate"})

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.coordinator.interface.executions import migrations_of
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.migration_history import migrations_of
 from node.features.analytics.schema import ExecutionRow, RowBatch, StepRow, WaitRow
 
 

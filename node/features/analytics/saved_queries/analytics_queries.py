@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.analytics_query import AnalyticsQuery
+from node.api.shared.analytics_query import AnalyticsQuery
 from node.errors import RequestInvalid
 
 if TYPE_CHECKING:

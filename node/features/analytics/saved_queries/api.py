@@ -23,7 +23,6 @@ from node.api.router import Route
 from node.api.shared.analytics import tenant_scope_of
 from node.authorization.permissions import Permission
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics import limits
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.saved_queries import queries
@@ -34,8 +33,9 @@ from node.features.analytics.saved_queries.state import (
     SavedDashboard,
     SavedQuery,
 )
-from node.json_fields import Envelope, Flattened, schema_name
-from node.pages import Page
+from node.schema.feature_levels import ANALYTICS_LEVEL
+from node.schema.json_fields import Envelope, Flattened, schema_name
+from node.schema.pages import Page
 
 __all__ = [
     "delete_dashboard",

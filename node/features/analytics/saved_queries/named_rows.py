@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from node.coordinator.interface.tables import Rows
+from node.coordinator.state.tables import Rows
 
 TenantNameKey = tuple[str, str]  # (tenant, name)
 

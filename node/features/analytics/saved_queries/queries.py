@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.caller import current_caller, resolve_actor
+from node.authorization.caller import current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.registry import may_read_all
-from node.coordinator.interface.tables import Command
+from node.coordinator.leader.versions.definition_checks import may_read_all
+from node.coordinator.state.commands import Command
 from node.errors import Forbidden, NotFound
 from node.features.analytics.saved_queries import state
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
@@ -20,7 +20,7 @@ from node.features.analytics.saved_queries.state import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = [
     "DeleteDashboardMutation",

@@ -11,18 +11,15 @@ from typing import Annotated, Any, Final, Literal, get_args
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    Reference,
-    Refusal,
-    Table,
-    check_unreferenced,
-)
-from node.feature_levels import ANALYTICS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.references import Reference, check_unreferenced
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
-from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
+from node.schema.feature_levels import ANALYTICS_LEVEL
+from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 
 __all__ = [
     "DASHBOARDS",

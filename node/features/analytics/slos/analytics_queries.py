@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery
+from node.api.shared.analytics_query import AnalyticsQuery
 from node.features.analytics.slos.burn_rate import SloCount
 
 if TYPE_CHECKING:

@@ -8,7 +8,6 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from node.analytics_query import Freshness, TenantScope
 from node.api.call import Call
 from node.api.openapi.schema import (
     VALIDATED_UPDATE_PROBLEMS,
@@ -25,11 +24,11 @@ from node.api.shared.analytics import (
     query_partition_analytics,
     tenant_scope_of,
 )
+from node.api.shared.analytics_query import Freshness, TenantScope
 from node.api.shared.partitions import gather_partitions, query_partition, query_partitions
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission
-from node.caller import acting_as
 from node.errors import ThaiyyalError
-from node.feature_levels import ANALYTICS_LEVEL
 from node.features.analytics.api_helpers import tables_of
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
 from node.features.analytics.schema import DAY_S
@@ -45,7 +44,8 @@ from node.features.analytics.slos.queries import (
 )
 from node.features.analytics.slos.responses import SloPage, SloView
 from node.features.analytics.slos.status import build_count_request, build_slo_status
-from node.json_fields import Doc
+from node.schema.feature_levels import ANALYTICS_LEVEL
+from node.schema.json_fields import Doc
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 __all__ = ["delete_slo", "get_slo", "list_slos", "put_slo"]

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from node.json_fields import NullIfEmpty, Seconds
+from node.schema.json_fields import NullIfEmpty, Seconds
 
 missed_min: Final = 3
 """The fewest misses that can cause a breach.

@@ -16,12 +16,11 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.analytics_query import CATCHING_UP, TenantScope
+from node.api.shared.analytics_query import CATCHING_UP, TenantScope
 from node.api.shared.notifications import notification_request, start_notification
-from node.beat import until_beat
-from node.caller import Caller
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.views import StartRequest
+from node.authorization.caller import Caller
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import StartRequest
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.analytics.query_router import AnalyticsQueryRouter
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
@@ -36,6 +35,7 @@ from node.features.analytics.slos.queries import (
 )
 from node.features.analytics.slos.state import SLOS, Slo, SloBreach
 from node.features.analytics.slos.status import build_count_request, build_slo_status, count_overdue
+from node.system.beat import until_beat
 from node.telemetry.metrics import SERIES_MAX
 
 log = logging.getLogger(__name__)

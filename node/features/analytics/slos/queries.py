@@ -9,12 +9,11 @@ import msgspec
 from msgspec import Struct
 
 from node.api.shared.notifications import check_notify_workflow
+from node.authorization.caller import resolve_actor
 from node.authorization.permissions import Permission
-from node.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import AgreementNeeded, NotFound
-from node.feature_levels import LEVEL_0_23
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
 from node.features.analytics.slos import state
 from node.features.analytics.slos.analytics_queries import SloCountRequest
@@ -22,10 +21,11 @@ from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import sample_breach_inputs
 from node.features.analytics.slos.state import SLOS, Slo
 from node.features.analytics.slos.status import OverdueCounts, count_overdue
+from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = [
     "CountOverdue",

@@ -6,11 +6,11 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.analytics_query import Freshness
+from node.api.shared.analytics_query import Freshness
 from node.features.analytics.saved_queries.named_rows import TenantNameKey
 from node.features.analytics.slos.burn_rate import WINDOW_PAIRS, SloStatus
 from node.features.analytics.slos.state import Slo, SloBreach
-from node.json_fields import Count, Doc, Flattened, from_fields, schema_name
+from node.schema.json_fields import Count, Doc, Flattened, from_fields, schema_name
 
 
 @schema_name("GoalWindow")

@@ -16,22 +16,19 @@ from typing import Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Reference,
-    Refusal,
-    Table,
-)
-from node.feature_levels import ANALYTICS_LEVEL
+from node.authorization.tenants import key_of
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.references import Reference
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import BREACH_INPUT_NAMES
-from node.json_fields import Count, Doc, Flattened, Internal, NullIfEmpty, Timestamp, schema_name
 from node.language.versions.calls import SubWorkflowCall
-from node.tenants import key_of
+from node.schema.feature_levels import ANALYTICS_LEVEL
+from node.schema.json_fields import Count, Doc, Flattened, Internal, NullIfEmpty, Timestamp, schema_name
 from thaiyyal.api.workflows.names import split_name
 
 __all__ = ["SLOS", "DeleteSlo", "PutSlo", "RecordSloBurn", "RecordSloNotification", "RecordSloQuiet"]

@@ -9,9 +9,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.runtime import scan_in_chunks, scan_lazily
-from node.coordinator.interface.state import SleepingEntry, State
-from node.coordinator.interface.views import is_test_run
+from node.coordinator.engine import is_test_run
+from node.coordinator.leader.chunked_scan import scan_in_chunks, scan_lazily
+from node.coordinator.state.executions.sleeping_rows import SleepingEntry
+from node.coordinator.state.state import State
 from node.features.analytics.slos.analytics_queries import SloCountRequest, SloCountResult
 from node.features.analytics.slos.burn_rate import WINDOWS_S, SloCount, SloStatus, SloTerms
 

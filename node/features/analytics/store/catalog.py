@@ -16,13 +16,13 @@ from typing import Annotated, Final, Self
 
 import msgspec
 
-from node.analytics_query import DataGap
-from node.coordinator.interface.sqlite import open_database, open_reader
+from node.api.shared.analytics_query import DataGap
+from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.parts import CATALOG_FILE, TablePart
-from node.json_fields import After, Internal, Timestamp
+from node.schema.json_fields import After, Internal, Timestamp
 
 _FORMAT: Final = 1
 _SCHEMA: Final = """

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from node.analytics_query import DataGap
+from node.api.shared.analytics_query import DataGap
 
 FILLABLE_GAP_REASONS = ("not_taken",)
 """The gaps that another voter's parts can close. A damaged file counts as repaired only after a recount of

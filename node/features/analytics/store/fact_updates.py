@@ -10,13 +10,13 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.interface.sqlite import open_reader
+from node.authorization.tenants import key_of
+from node.coordinator.state.store.sqlite import open_reader
 from node.features.analytics.process.engine import sql_literal
 from node.features.analytics.schema import EXECUTIONS, ExecutionRow
 from node.features.analytics.store.catalog import REMOVALS_CHECKED, WANTS_HISTORY
 from node.features.analytics.store.part_store import PartStore, withheld_with
 from node.features.analytics.store.part_writer import rewrite_parts
-from node.tenants import key_of
 
 _Removal = tuple[str, str, str, bytes, float]  # tenant, workflow, fact, plan, until
 _COLUMNS: Final = {

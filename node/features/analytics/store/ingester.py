@@ -12,9 +12,8 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
-from node.analytics_query import DataGap
-from node.coordinator.interface.sqlite import StoreDamaged
-from node.disk import sha256_of
+from node.api.shared.analytics_query import DataGap
+from node.coordinator.state.store.sqlite import StoreDamaged
 from node.features.analytics.process.engine import Connection, connect, duckdb_error, spill_into
 from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import jobs
@@ -41,6 +40,7 @@ from node.features.analytics.store.parts import (
     TablePart,
     tenant_folder,
 )
+from node.system.disk import sha256_of
 
 _RECOVERY_FOLDER = Path("found")
 """The folder where the files of a lost catalog wait to be added again."""

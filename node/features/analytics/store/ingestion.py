@@ -11,9 +11,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.analytics_query import DataGap
-from node.coordinator.interface.sqlite import IngestionProgress, StoreDamaged, oldest_notes, open_reader
-from node.coordinator.interface.state import Execution, decode_control, decode_execution
+from node.api.shared.analytics_query import DataGap
+from node.coordinator.state.executions.execution import Execution, decode_execution
+from node.coordinator.state.state import decode_control
+from node.coordinator.state.store.analytics_backlog import IngestionProgress, oldest_notes
+from node.coordinator.state.store.sqlite import StoreDamaged, open_reader
 from node.features.analytics.process.engine import select_from_parts
 from node.features.analytics.row_builders.classification import FactClassifier, has_operator_values
 from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader

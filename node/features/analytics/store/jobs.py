@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.sqlite import IngestionProgress
+from node.coordinator.state.store.analytics_backlog import IngestionProgress
 from node.features.analytics.store.coverage import TableCoverage
 from node.features.analytics.store.parts import TablePart
 

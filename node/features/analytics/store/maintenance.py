@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.analytics_query import DataGap
+from node.api.shared.analytics_query import DataGap
 from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.catalog import DROPPED_BEFORE
 from node.features.analytics.store.jobs import IngesterLogMessage

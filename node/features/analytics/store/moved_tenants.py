@@ -11,7 +11,7 @@ import json
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.interface.sqlite import open_reader
+from node.coordinator.state.store.sqlite import open_reader
 from node.features.analytics.process.engine import select_from_parts
 from node.features.analytics.schema import EXECUTIONS
 from node.features.analytics.store.jobs import DepartedTenant

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from node.number_set import CHUNK_SHIFT, NumberSet
+from node.coordinator.state.number_set import CHUNK_SHIFT, NumberSet
 
 _BYTES_MAX: Final = 128 * 1024 * 1024  # Enough for a million widely spaced numbers.
 _decode: Final = msgspec.msgpack.Decoder(dict[int, bytes]).decode

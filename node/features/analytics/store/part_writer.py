@@ -10,12 +10,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.disk import sha256_of, sync_path
 from node.features.analytics.process.engine import Connection, column_list, select_from_parts, sql_literal
 from node.features.analytics.schema import EXECUTIONS, TABLES, RowBatch, TableSchema, day_of
 from node.features.analytics.store.number_set import ExecutionNumberSet
 from node.features.analytics.store.parquet_writer import ParquetWriter
 from node.features.analytics.store.parts import PartFile, TablePart
+from node.system.disk import sha256_of, sync_path
 
 _PARQUET: Final = "FORMAT parquet, COMPRESSION zstd, PARQUET_VERSION v2, ROW_GROUP_SIZE 122880"
 

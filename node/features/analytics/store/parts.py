@@ -18,7 +18,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from node.disk import sha256_of
+from node.system.disk import sha256_of
 
 FOLDER: Final = "analytics"
 CATALOG_FILE: Final = Path("catalog.db")

@@ -15,8 +15,7 @@ from node.api.responses.problems import ApiError
 from node.api.router import Route
 from node.api.shared.approvals import PATH_QUERY, approval_query_of
 from node.authorization.permissions import Permission
-from node.coordinator.interface.access import AGREED, WAITING
-from node.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
+from node.coordinator.state.auth.change_requests import AGREED, WAITING
 from node.features.approvals.change_requests.background import ChangeRequestService
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
 from node.features.approvals.change_requests.inbox import read_inbox, read_involved_approvals
@@ -39,8 +38,9 @@ from node.features.approvals.change_requests.render import (
 )
 from node.features.approvals.change_requests.views import ChangeRequestView
 from node.features.approvals.conversations.responses import ApprovalResponse
-from node.json_fields import Doc, Envelope
-from node.pages import Page
+from node.schema.feature_levels import LABELS_LEVEL, STEP_ADDRESSING_LEVEL
+from node.schema.json_fields import Doc, Envelope
+from node.schema.pages import Page
 
 TAG: Final = "decisions"
 TAG_ABOUT: Final = "Change requests: API calls that need a second person's approval"

@@ -27,13 +27,13 @@ from node.api.requests.idempotency import idempotency_key_chars_max
 from node.api.responses.replies import AnyReply
 from node.api.server import ApiServer
 from node.api.shared.execution_ids import resolve_execution_id
-from node.beat import until_beat
-from node.caller import DRY_RUN, Caller, acting_as
+from node.authorization.caller import DRY_RUN, Caller, acting_as
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.access import AGREED, EXECUTIONS
-from node.coordinator.interface.authorization import LoginClaims
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.security.login_cache import LoginClaims
+from node.coordinator.state.auth.change_requests import AGREED
+from node.coordinator.state.auth.target_versions import EXECUTIONS
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
 from node.features.approvals.change_requests.classified_bodies import decrypt_request_body, protect_call
 from node.features.approvals.change_requests.partition_logins import PartitionLoginReporter
@@ -52,7 +52,8 @@ from node.features.approvals.change_requests.queries import (
 from node.features.approvals.change_requests.render import decode_stored_call, encode_response, waiting_reply
 from node.features.approvals.change_requests.state import EraseChangeRequestKeys, RefreshRequestLogin
 from node.features.approvals.change_requests.views import ChangeRequestView
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
+from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.api.call import Call
 from node.api.change_requests.capture import BodyClassification, CapturedCall
 from node.api.ids import new_execution_id
-from node.caller import DRY_RUN, acting_as
+from node.authorization.caller import DRY_RUN, acting_as
 from node.cluster.payloads.value_crypto import ValueCrypto
 from node.features.approvals.change_requests.render import encode_call_body
 from node.features.approvals.change_requests.views import ChangeRequestView

@@ -10,7 +10,6 @@ from msgspec import Meta
 
 from node.api.call import Call
 from node.api.responses.problems import invalid_query
-from node.feature_levels import LEVEL_0_24
 from node.features.approvals.change_requests.queries import (
     PAGE_SIZE,
     ListChangeRequests,
@@ -22,7 +21,8 @@ from node.features.approvals.change_requests.render import (
     ChangeRequestResponse,
     WaitingApproval,
 )
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.pages import Page
 
 _Number = Annotated[int, Meta(ge=0, le=1 << 53)]
 

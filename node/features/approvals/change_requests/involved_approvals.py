@@ -7,23 +7,23 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.authorization.caller import Caller, acting_as
 from node.authorization.permissions import Permission
-from node.caller import Caller, acting_as
-from node.coordinator.interface.approvals import (
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.leader.operations.approvals import is_initiator, may_eventually
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.run.approvals.approval_requests import approval_request_of
+from node.coordinator.run.approvals.decisions import (
     APPROVAL,
-    ApprovalRequest,
     SignalStep,
-    approval_request_of,
     current_approvers,
     may_decide,
     signal_steps_in,
 )
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.leader import is_initiator, may_eventually
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.stores import NUMBER_MAX, HistoryFilter
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter
 from node.errors import NotFound
 from node.features.approvals.change_requests.pending_approvals import (
     ApprovalPosition,
@@ -34,7 +34,7 @@ from node.features.approvals.change_requests.pending_approvals import (
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 executions_max: Final = 200
 """The executions with approval steps that are read for one page."""

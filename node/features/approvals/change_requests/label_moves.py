@@ -12,8 +12,8 @@ import msgspec
 
 from node.api.change_requests.capture import CapturedCall
 from node.api.requests.workflow_names import LabelName, VersionOrLabel
-from node.coordinator.interface.resources import StoredWorkflow, VersionLabel
-from node.coordinator.interface.state import State
+from node.coordinator.state.resources.workflows import StoredWorkflow, VersionLabel
+from node.coordinator.state.state import State
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import LIVE
 

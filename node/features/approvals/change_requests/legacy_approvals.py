@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from node.api.call import Call
 from node.api.shared.queries import GetApproval
-from node.coordinator.interface.approvals import WAITING
-from node.coordinator.interface.executions import NIL
-from node.coordinator.interface.leader import ApprovalRequestView
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.state.executions.approval_request import WAITING
 from node.errors import NotFound
-from node.feature_levels import APPROVAL_FORMS_LEVEL
 from node.features.approvals.change_requests.queries import ListPendingApprovals
+from node.schema.feature_levels import APPROVAL_FORMS_LEVEL
 
 
 async def approval_from_list(call: Call, query: GetApproval) -> ApprovalRequestView:

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Final
 
 from node.cluster.partitions.local import LocalPartitions
-from node.coordinator.interface.authorization import LoginClaims
+from node.coordinator.leader.security.login_cache import LoginClaims
 from node.errors import ThaiyyalError
 from node.features.approvals.change_requests.queries import ReportLoginsToPartition
 

@@ -10,25 +10,23 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller
 from node.authorization.permissions import Permission
-from node.caller import Caller
-from node.coordinator.interface.approvals import (
-    APPROVAL,
-    WAITING,
-    ApprovalRequest,
-    approval_request_of,
-    has_delegated,
-    votes_missing,
-)
-from node.coordinator.interface.executions import NIL, Program
-from node.coordinator.interface.leader import may_eventually, may_reply
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, scopes_of
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.leader.operations.approvals import may_eventually, may_reply
+from node.coordinator.run.approvals.approval_quorum import votes_missing
+from node.coordinator.run.approvals.approval_requests import approval_request_of
+from node.coordinator.run.approvals.decisions import APPROVAL, has_delegated
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.state.executions.approval_request import WAITING, ApprovalRequest
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.errors import Conflict, RequestInvalid
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _SCAN_SLICE: Final = 1000
 """The executions scanned between yields to the event loop, so that a long scan does not block other work."""

@@ -9,25 +9,24 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec.structs import replace
 
+from node.authorization.caller import NO_EPOCH, Caller
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
-from node.caller import NO_EPOCH, Caller
+from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Mutation, OnceDigest, Query
-from node.coordinator.interface.access import (
-    AGREED,
-    WAITING,
-    ChangeRequest,
-    RequiredApproval,
+from node.coordinator.leader.security.login_cache import LoginClaims
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.run import commands as c
+from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.auth.change_requests import AGREED, WAITING, ChangeRequest, RequiredApproval
+from node.coordinator.state.auth.target_versions import (
     changed_text,
     moves_since,
     row_version,
     version_of,
     void_reason,
 )
-from node.coordinator.interface.authorization import LoginClaims, may_create_tokens
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.extensions import ValueProtection
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge, WrongPartition
 from node.features.approvals.change_requests.involved_approvals import (
     InvolvedApprovals,
@@ -66,12 +65,11 @@ from node.features.approvals.change_requests.views import (
     view_of,
 )
 from node.language.messages import NewDataKey
-from node.tenants import key_of
 from node.values.classified_format import key_scope_of
 from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 REQUEST_TTL_S: Final = 86_400.0
 """The time that a change request may wait for approval, and then for its execution."""

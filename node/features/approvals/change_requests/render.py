@@ -17,7 +17,8 @@ from node.features.approvals.change_requests.label_moves import LabelMovePreview
 from node.features.approvals.change_requests.pending_approvals import PendingApprovalView
 from node.features.approvals.change_requests.views import ChangeRequestView
 from node.features.approvals.conversations.responses import ApprovalStatus, IsCall, RequestedBy
-from node.json_fields import (
+from node.language import codec
+from node.schema.json_fields import (
     Count,
     Doc,
     JsonName,
@@ -27,7 +28,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.language import codec
 
 RESPONSE_BYTES_MAX: Final = 16 * 1024
 """The size limit for a response that is stored for the requester. Every voter holds it in memory."""

@@ -6,9 +6,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.access import (
+from node.coordinator.run.commands.change_requests import add_urgent_grant, revoke_urgent_grant
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.auth.change_requests import (
     AGREED,
     DONE,
     DUE_S,
@@ -18,12 +20,11 @@ from node.coordinator.interface.access import (
     ChangeRequest,
     RequiredApproval,
 )
-from node.coordinator.interface.commands import add_urgent_grant, revoke_urgent_grant
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import CommandResponse
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL, LEVEL_0_23
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.refusal import Refusal
 from node.language.messages import NewDataKey
+from node.schema.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL, LEVEL_0_23
 from node.values.classified_format import encode_classes, key_scope_of
 from node.values.key_row_format import KeyRow
 

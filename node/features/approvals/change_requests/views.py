@@ -8,31 +8,31 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
+from node.authorization.caller import Caller, current_caller
 from node.authorization.evaluator import CLUSTER, TENANT, PolicyResource
 from node.authorization.permissions import Permission, permits
 from node.authorization.policies import GRANTS_RULE
-from node.caller import Caller, current_caller
-from node.coordinator.interface.access import (
+from node.authorization.tenants import key_of
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.run.approvals.decisions import names_of, names_of_login
+from node.coordinator.state.auth.change_requests import (
     AGREED,
-    ALL,
     EXPIRED,
     WAITING,
     ChangeApproval,
     ChangeRequest,
     RequiredApproval,
-    moves_since,
 )
-from node.coordinator.interface.approvals import names_of, names_of_login
-from node.coordinator.interface.authorization import may_create_tokens
-from node.coordinator.interface.resources import StoredWorkflow
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.auth.target_versions import moves_since
+from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.errors import NotFound
 from node.features.approvals.change_requests.label_moves import LABEL_OPERATIONS
-from node.tenants import key_of
 from node.values.fields import Plain, Value
 from thaiyyal.api.workflows.names import LIVE
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 RULE_OPERATIONS: Final = ("putRules", "putClusterRules")
 _WORKFLOW_OPERATIONS: Final = ("registerWorkflow", "deleteWorkflow", "originalDelete")

@@ -20,7 +20,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.queries import GetApproval
 from node.authorization.permissions import Permission
-from node.coordinator.interface.approvals import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
+from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
 from node.features.approvals.conversations.queries import PostApprovalMessageMutation
 from node.features.approvals.conversations.responses import ApprovalResponse
 from node.language.v2.steps.approval_decisions import approver_chars_max

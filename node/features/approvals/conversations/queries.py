@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.rpc.queries import Mutation, OnceKey
-from node.coordinator.interface.leader import post_approval_message
+from node.coordinator.leader.operations.approvals import post_approval_message
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class PostApprovalMessageMutation(Mutation[None], frozen=True, tag=39):

@@ -10,9 +10,13 @@ from msgspec import Struct
 
 from node.api.openapi.schema import Json
 from node.api.responses.render import time_text, to_json_data
-from node.coordinator.interface.approvals import approval_request
-from node.coordinator.interface.leader import ApprovalRequestView
-from node.json_fields import (
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
+from node.coordinator.state.executions import approval_request
+from node.language import codec
+from node.language.v2.steps.approval_decisions import DECISIONS
+from node.language.v2.steps.approval_forms import RESULT_METADATA_FIELDS, approval_spec_of, form_values_of
+from node.language.values import Value
+from node.schema.json_fields import (
     Count,
     Doc,
     JsonName,
@@ -23,10 +27,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.language import codec
-from node.language.v2.steps.approval_decisions import DECISIONS
-from node.language.v2.steps.approval_forms import RESULT_METADATA_FIELDS, approval_spec_of, form_values_of
-from node.language.values import Value
 from node.values.json_references import with_json_references
 
 _KINDS: Final = [

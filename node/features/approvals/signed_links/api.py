@@ -26,10 +26,10 @@ from node.api.senders.deliveries import read_delivery
 from node.api.senders.parsing import TooManyFormFields, header_map
 from node.api.shared.queries import SendSignal, SendSignalToStep
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
+from node.authorization.caller import LINK, Caller, acting_as, set_caller
 from node.authorization.permissions import Permission
-from node.caller import LINK, Caller, acting_as, set_caller
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.leader import ApprovalRequestView
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import (
     Conflict,
     NotFound,
@@ -39,7 +39,6 @@ from node.errors import (
     ThaiyyalError,
     WrongPartition,
 )
-from node.feature_levels import LEVEL_0_23
 from node.features.approvals.signed_links import approval_page, pages
 from node.features.approvals.signed_links.queries import (
     FindLinkedCall,
@@ -51,6 +50,7 @@ from node.features.approvals.signed_links.routing import in_partition_of_link
 from node.language import codec
 from node.language.v2.steps.approval_decisions import DECISION_FORMAT_HINT
 from node.language.values import Value
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.signed_links import PATH, LinkClaims, verify_link_token
 
 TAG: Final = "links"

@@ -20,9 +20,9 @@ from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.senders.parsing import TooManyFormFields, begins_as_json, parse_body, parse_urlencoded
 from node.api.shared.queries import GetApproval, SendSignalToStep
-from node.caller import LINK, Caller, acting_as
-from node.coordinator.interface.approvals import DECIDED, TIMED_OUT, WAITING
-from node.coordinator.interface.leader import ApprovalRequestView
+from node.authorization.caller import LINK, Caller, acting_as
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
+from node.coordinator.state.executions.approval_request import DECIDED, TIMED_OUT, WAITING
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
 from node.features.approvals.signed_links import pages
 from node.features.approvals.signed_links.files import ApprovalValueReader, decrypt_shown_values, file_reply

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from node.api.call import Call
 from node.api.responses.replies import StreamReply, header_lines
 from node.api.shared.payload_transfers import PayloadTransferLimits
-from node.caller import acting_as, current_caller
-from node.coordinator.interface.leader import ApprovalRequestView
+from node.authorization.caller import acting_as, current_caller
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
 from node.errors import NotFound
 from node.features.approvals.signed_links.value_html import RenderedValue, image_type, size_text
 from node.language import codec

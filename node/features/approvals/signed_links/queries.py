@@ -8,18 +8,20 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.approvals import (
+from node.coordinator.run.approvals.decisions import (
     APPROVAL,
     has_ended_round,
     may_still_wait,
     may_still_wait_in,
     waiting_for,
 )
-from node.coordinator.interface.state import CallHistory, Execution, scope_at
+from node.coordinator.state.executions.call_history import CallHistory
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import scope_at
 from node.errors import NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 AcceptedInput = Literal["value", "decision", "login", "nothing"]
 

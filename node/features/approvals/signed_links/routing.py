@@ -7,10 +7,10 @@ from typing import Final
 
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.call import Call
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.vault_manager import KeyMissing, VaultManager
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.approvals.signed_links.queries import FindLinkTenant
 from node.values.signed_links import verify_link_token

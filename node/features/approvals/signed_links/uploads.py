@@ -26,7 +26,7 @@ from node.api.shared.payload_transfers import (
     encrypted_spool_files,
     write_with_head,
 )
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.cluster.payloads.queries import GetValueClassification
 from node.cluster.payloads.spool_file import SpoolFile
 from node.cluster.payloads.value_crypto import callers_tenant

@@ -25,16 +25,16 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
-from node.coordinator.interface.audit import DONE, ReportedCall
+from node.coordinator.state.audit.audit_records import DONE, ReportedCall
 from node.errors import Conflict
-from node.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.compliance.checks import CHECKS, ComplianceCheck
 from node.features.audit.compliance.findings import DAY_MS
 from node.features.audit.compliance.queries import GenerateComplianceReport
 from node.features.audit.compliance.report import ComplianceReport, ReportPeriod
 from node.features.audit.compliance.standards import STANDARDS
 from node.features.audit.log.partitions import chain_leader
-from node.json_fields import Doc, Schema, schema_name
+from node.schema.feature_levels import COMPLIANCE_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Doc, Schema, schema_name
 
 TAG: Final = "compliance"
 TAG_ABOUT: Final = (

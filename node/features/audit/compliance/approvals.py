@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.interface.audit import CLUSTER, AuditRecord, clean
+from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, clean
 
 CLOSING_ACTIONS: Final = frozenset({"refuseDecision", "withdrawDecision", "voidDecision"})
 WORKFLOW_CHANGES: Final = {

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from node.json_fields import Internal
+from node.schema.json_fields import Internal
 
 EvidenceBasis = Literal["log", "state", "none"]
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.audit import CLUSTER, AuditRecord
+from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord
 from node.features.audit.compliance.findings import (
     DAY_MS,
     ComplianceFinding,

@@ -17,12 +17,11 @@ from weakref import WeakKeyDictionary, proxy
 import msgspec
 from msgspec.structs import replace
 
-from node.caller import current_caller
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.audit import CLUSTER, AuditRecord, record_of
-from node.coordinator.interface.stores import ChainPosition
+from node.authorization.caller import current_caller
+from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, record_of
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Conflict, Overloaded, Unavailable
-from node.feature_levels import COMPLIANCE_LEVEL
 from node.features.audit.compliance import state
 from node.features.audit.compliance.checks import CHECKS
 from node.features.audit.compliance.coverage import ROLLBACKS, PeriodExtent, find_period_extent
@@ -41,9 +40,10 @@ from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.removals import TENANT_REMOVALS
+from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 WORK_S: Final = 3.0
 """The working time per request. A call between nodes may take up to 15 s."""

@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.audit import AuditRecord
-from node.json_fields import Count, schema_name
+from node.coordinator.state.audit.audit_records import AuditRecord
+from node.schema.json_fields import Count, schema_name
 
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS

@@ -8,7 +8,7 @@ from msgspec import Struct, field
 
 from node.api.responses.render import time_text
 from node.features.audit.compliance.findings import TARGET, ComplianceFinding, ExceptionCase, exceptions_max
-from node.json_fields import Count, Doc, TimeText, schema_name
+from node.schema.json_fields import Count, Doc, TimeText, schema_name
 
 _TARGETS_IN_TEXT_MAX: Final = 3
 

@@ -7,10 +7,10 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from node.api.responses.render import time_text
-from node.coordinator.interface.audit import AuditRecord
-from node.coordinator.interface.commands import InterventionKind, affected_execution
+from node.coordinator.run.commands.interventions import InterventionKind, affected_execution
+from node.coordinator.state.audit.audit_records import AuditRecord
 from node.features.audit.compliance.findings import TARGET
-from node.json_fields import Count, Doc, TimeText, schema_name
+from node.schema.json_fields import Count, Doc, TimeText, schema_name
 
 interventions_max: Final = 1000
 """Maximum interventions that a report lists. Further ones are counted."""

@@ -13,17 +13,13 @@ from typing import Any, Final
 
 import msgspec
 
+from node.authorization.caller import RECOVERY
 from node.authorization.evaluator import UNNAMED
-from node.caller import RECOVERY
-from node.coordinator.interface.access import EXTERNAL_LOGIN_PREFIXES
-from node.coordinator.interface.approvals import login_of, names_of_login
-from node.coordinator.interface.audit import CLUSTER, DONE, INITIAL_SETTINGS, AuditRecord
-from node.coordinator.interface.commands import (
-    KINDS_BY_ACTION,
-    SIGNED_BY,
-    InterventionKind,
-    intervention_kind,
-)
+from node.coordinator.run.approvals.decisions import login_of, names_of_login
+from node.coordinator.run.commands.interventions import KINDS_BY_ACTION, InterventionKind, intervention_kind
+from node.coordinator.run.commands.workflows import SIGNED_BY
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, INITIAL_SETTINGS, AuditRecord
+from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
 from node.features.audit.compliance.approvals import CLOSING_ACTIONS, WORKFLOW_CHANGES, ChangeRequestIndex
 from node.features.audit.compliance.findings import (
     DAY_MS,

@@ -14,10 +14,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import ANY_EPOCH, acting_as, current_caller
+from node.authorization.caller import ANY_EPOCH, acting_as, current_caller
 from node.cluster.partitions.directory import DEFAULT, Partition
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import NotFound, NotLeader, Unavailable
 from node.features.audit.compliance.evidence_collector import WORK_S, collect_evidence, running_total_max
 from node.features.audit.compliance.findings import (
@@ -32,7 +32,7 @@ from node.features.audit.log.maintenance import get_audit_maintenance
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _SHARED_CHECKS: Final = frozenset(
     {

@@ -15,10 +15,12 @@ from msgspec.structs import replace
 
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
 from node.authorization.policies import load_policies
+from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.audit import clean
-from node.coordinator.interface.resources import SHARE_SCALE, StoredVersion, StoredWorkflow
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.audit.audit_records import clean
+from node.coordinator.state.resources.releases import SHARE_SCALE
+from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
 from node.errors import RequestInvalid
 from node.features.audit.compliance.findings import ProcessingActivity, format_duration
 from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
@@ -30,12 +32,11 @@ from node.language.classification.propagation import (
     classified_flow_of,
 )
 from node.language.messages import WorkflowClassification
-from node.tenants import key_of
 from node.values.classified_format import merge_classes
 from thaiyyal.api.workflows.names import LIVE
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 workflows_max: Final = 1_000
 """The maximum number of workflows with classified data in one record. Further ones are only counted."""

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import resolve_actor
+from node.authorization.caller import resolve_actor
 from node.cluster.rpc.queries import Query
 from node.errors import Unavailable
 from node.features.audit.compliance.evidence_collector import collect_evidence
@@ -25,7 +25,7 @@ from node.features.audit.compliance.signed_files import render_report_files, sig
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _MOVED_NOTE: Final = (
     "This tenant has moved between partitions. This report includes the audit records that it has brought along, with "

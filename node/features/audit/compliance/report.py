@@ -24,7 +24,7 @@ from node.features.audit.compliance.findings import (
 from node.features.audit.compliance.grouping import ExceptionGroup, groups_of
 from node.features.audit.compliance.interventions import Intervention, InterventionLog
 from node.features.audit.compliance.standards import STANDARDS
-from node.json_fields import After, Convert, Count, Doc, Schema, TimeText, schema_name
+from node.schema.json_fields import After, Convert, Count, Doc, Schema, TimeText, schema_name
 
 DayText = Annotated[str, Schema(format="date")]
 CheckStatus = Literal["exceptions", "holds", "nothing_to_test", "not_ours"]

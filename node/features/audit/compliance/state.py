@@ -11,10 +11,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
-from node.feature_levels import COMPLIANCE_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 evidence_bytes_max: Final = 256 * 1024
 """The limit on the compressed size of one row. Most have about 1 KB."""

@@ -12,16 +12,17 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from node.authorization.caller import Caller
 from node.authorization.evaluator import ANY, PolicyEvaluator, PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.policies import load_policies
-from node.caller import Caller
+from node.authorization.tenants import name_of
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.access import ALL
-from node.coordinator.interface.audit import CLUSTER, clean
-from node.coordinator.interface.resources import UNENCRYPTED_KINDS
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import State
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.audit.audit_records import CLUSTER, clean
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.resources.vault import UNENCRYPTED_KINDS
+from node.coordinator.state.state import State
 from node.features.audit.compliance.findings import (
     DAY_MS,
     HOUR_MS,
@@ -35,11 +36,10 @@ from node.features.audit.compliance.findings import (
 from node.features.audit.compliance.log_checks import REVIEW_MS, AuditLogChecker
 from node.features.audit.storage.reader import AuditLog
 from node.identity.master_keys import ID_BYTES
-from node.tenants import name_of
 from node.values.signed_links import KEY_BYTES as LINK_KEY_BYTES
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 _YEAR_MS: Final = 366 * DAY_MS

@@ -7,15 +7,15 @@ import logging
 from datetime import UTC, datetime
 from typing import Final
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.access import ALL_TENANTS
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import ThaiyyalError
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.events.queries import ReportNodeSettings
 from node.features.audit.events.state import EXPIRED_TOKENS, ExpireApiToken
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from thaiyyal._backoff import Backoff
 
 log = logging.getLogger(__name__)

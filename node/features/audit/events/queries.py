@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.rpc.queries import Mutation
-from node.coordinator.interface.audit import CLUSTER, INITIAL_SETTINGS, TEXT_CHARS_MAX
+from node.coordinator.state.audit.audit_records import CLUSTER, INITIAL_SETTINGS, TEXT_CHARS_MAX
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_23
 from node.features.audit.events import state
+from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 SETTINGS_MAX: Final = 1000
 """The maximum number of non-default settings in a report. A node has a few hundred settings in total."""

@@ -6,10 +6,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.audit import INITIAL_SETTINGS
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
-from node.feature_levels import AUDIT_LOG_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import INITIAL_SETTINGS
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
 
 DEFAULT: Final = "=default"
 

@@ -29,7 +29,6 @@ from node.authorization.permissions import Permission
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import LeaderCaller
 from node.errors import Conflict
-from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.log.partitions import (
     ChainPartition,
     chain_leader,
@@ -50,7 +49,8 @@ from node.features.audit.log.queries import (
     stream_export,
 )
 from node.features.audit.log.status import AuditStatus
-from node.json_fields import Doc, JsonName, OmitIfEmpty, Ref, schema_name
+from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Doc, JsonName, OmitIfEmpty, Ref, schema_name
 
 TAG: Final = "audit"
 

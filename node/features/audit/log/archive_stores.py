@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from node.disk import sync_path
 from node.features.audit.storage.files import read_piece
+from node.system.disk import sync_path
 
 _S3: Final = "s3://"
 _CONNECTIONS: Final = 16

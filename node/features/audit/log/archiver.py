@@ -17,7 +17,7 @@ import msgspec
 from cryptography import x509
 from msgspec.structs import replace
 
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import Conflict
 from node.features.audit.log.archive_folders import ArchiveFolder
 from node.features.audit.log.archive_format import (

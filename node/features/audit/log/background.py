@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.audit import ReportedCall
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import ThaiyyalError
 from node.features.audit.log.call_buffer import AuditCallBuffer
 from node.features.audit.log.maintenance import AuditMaintenance

@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
-from node.coordinator.interface.audit import CLUSTER, DONE, ReportedCall, clean
+from node.authorization.caller import Caller
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall, clean
 
 SINGLE_PER_S: Final = 5.0
 """The rate of individually recorded calls per node. At about 300 bytes each, a flood adds at most 130 MB a day."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import msgspec
 
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import Unavailable
 from node.features.audit.log.archive_format import CHAIN_AUTHORITY, ArchivedAuthority
 from node.features.audit.log.state import AUTHORITIES, StoreAuthority

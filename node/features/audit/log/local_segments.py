@@ -15,8 +15,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import ChainPosition
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Conflict, StorageFull, ThaiyyalError, Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.retention import (

@@ -16,14 +16,12 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
 
-from node.beat import until_beat
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.background import NodeContext
 from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict, NotLeader, ThaiyyalError, Unavailable
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource
 from node.features.audit.log.archiver import SegmentArchiver
 from node.features.audit.log.certificate_authorities import CertificateAuthorityTracker
@@ -47,7 +45,9 @@ from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segment_copy import SegmentSource
 from node.features.audit.storage.segments import AuditSegment
-from node.supervisor import report_fault
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
+from node.supervision.supervisor import report_fault
+from node.system.beat import until_beat
 
 log = logging.getLogger(__name__)
 

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from node.api.call import Call
 from node.api.responses.problems import ApiError
 from node.api.shared.partitions import query_partitions
+from node.authorization.caller import ANY_EPOCH, set_caller
 from node.authorization.permissions import Permission, permits
-from node.caller import ANY_EPOCH, set_caller
 from node.cluster.partitions.directory import DEFAULT, DEFAULT_PARTITION
 from node.cluster.rpc.queries import LeaderCaller
 from node.features.audit.log.queries import GetAuditStatus
 from node.features.audit.log.status import PartitionAuditStatus
 from node.identity.chain_signatures import audit_id_of
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 ChainPartition = Annotated[
     str, Doc("The partition whose audit log to use. The default is the partition of the tenant.")

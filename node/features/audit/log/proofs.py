@@ -6,7 +6,7 @@ import asyncio
 
 import msgspec
 
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import NotFound
 from node.features.audit.log.archive_format import (
     CHAIN_COMPLETE,

@@ -16,16 +16,16 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
-from node.coordinator.interface.audit import CLUSTER, START, ReportedCall, digest, link, record_of
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import expand
-from node.coordinator.interface.state import Execution, decode_execution
-from node.coordinator.interface.stores import decode_record
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit.audit_chain import START, digest, link
+from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall, record_of
+from node.coordinator.state.executions.execution import Execution, decode_execution
+from node.coordinator.state.executions.journal import expand
+from node.coordinator.state.store.history_copy import decode_record
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.archive_format import SegmentStatement, build_statement
 from node.features.audit.log.certificate_authorities import sign_chain_head
 from node.features.audit.log.maintenance import get_audit_maintenance
@@ -39,11 +39,12 @@ from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.stubs import is_stub, line_digest
 from node.identity.chain_signatures import AUDIT
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 NEWEST: Final = (1 << 63) - 1

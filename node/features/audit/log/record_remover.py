@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
 
-from node.caller import Caller
-from node.coordinator.interface.leader import Coordinator
+from node.authorization.caller import Caller
+from node.coordinator.coordinator import Coordinator
 from node.features.audit.log.archiver import SegmentArchiver
 from node.features.audit.log.segment_finalizer import SegmentFinalizer
 from node.features.audit.log.state import AdvanceRecordRemoval, RemoveRecords

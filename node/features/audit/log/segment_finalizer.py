@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import ChainPosition
+from node.authorization.caller import Caller
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.log.local_segments import LocalSegmentManager, read_record_blocks
 from node.features.audit.log.state import AddFinalizedSegment, DropSegments, RestoreSegment
 from node.features.audit.storage.corruption import decode_audit_row, report_corruption

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import chunks_of
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.history_copy import chunks_of
 from node.errors import RequestInvalid, Unavailable
 from node.features.audit.storage.files import FILE_NAME
 from node.features.audit.storage.index import STAMP

@@ -7,9 +7,10 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
-from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
 from node.features.audit.storage.removals import (
     SEGMENT_REMOVALS,
     TENANT_REMOVALS,
@@ -20,6 +21,7 @@ from node.features.audit.storage.removals import (
 )
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, follows
 from node.features.audit.storage.stubs import REMOVAL_ACTION
+from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 
 STORED_STAMPS_MAX: Final = 32
 """The number of recent timestamps that are replicated, so that none is lost with a leader.

@@ -6,11 +6,11 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import AuditMaintenance
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.segments import AuditSegment
-from node.json_fields import Count, Doc, OmitIfEmpty
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
+from node.schema.json_fields import Count, Doc, OmitIfEmpty
 
 _DAY_MS = 86_400_000
 

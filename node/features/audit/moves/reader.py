@@ -7,8 +7,8 @@ import zlib
 from typing import Final
 
 from node.cluster.payloads.service import PayloadService
-from node.coordinator.interface.audit import record_of
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import record_of
 from node.errors import Unavailable
 from node.features.audit.moves.state import AUDIT_BLOCKS, AuditBlock
 from node.features.audit.storage.reader import AuditLog, AuditSearchPage

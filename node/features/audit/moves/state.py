@@ -7,9 +7,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, Rows, Table
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import LEVEL_0_23
 
 BlockKey = tuple[str, int, int]  # (tenant, epoch, after)
 

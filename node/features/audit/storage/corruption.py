@@ -6,7 +6,7 @@ import logging
 
 import msgspec
 
-from node.coordinator.interface.audit import AuditRecord, record_of
+from node.coordinator.state.audit.audit_records import AuditRecord, record_of
 from node.errors import Conflict
 
 log = logging.getLogger(__name__)

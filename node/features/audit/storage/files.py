@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from node.disk import sync_path
 from node.features.audit.storage.index import INDEX, RECORDS, STAMP, SUFFIXES
 from node.features.audit.storage.segments import AuditSegment
+from node.system.disk import sync_path
 
 FOLDER: Final = "audit"
 FILE_NAME: Final = re.compile(

@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.runtime import AUDIT_SEGMENT_RECORDS_MAX
+from node.coordinator.settings import AUDIT_SEGMENT_RECORDS_MAX
 from node.features.audit.storage.record_filter import AuditRecordFilter
 
 RECORDS: Final = ".jsonl.gz"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
-from node.coordinator.interface.audit import HASH_BYTES
+from node.coordinator.state.audit.audit_chain import HASH_BYTES
 
 
 def leaves_of(texts: Sequence[bytes]) -> list[bytes]:

@@ -6,8 +6,8 @@ import asyncio
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.interface.audit import digest, link
-from node.coordinator.interface.stores import ChainPosition
+from node.coordinator.state.audit.audit_chain import digest, link
+from node.coordinator.state.store.audit import ChainPosition
 from node.errors import Unavailable
 from node.features.audit.storage.corruption import report_corruption
 from node.features.audit.storage.files import SegmentFiles
@@ -21,7 +21,7 @@ from node.features.audit.storage.segments import SEGMENTS, AuditSegment, AuditSe
 from node.features.audit.storage.stubs import chain_of_lines, may_have_stubs, parse_record_time
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["AuditLog", "AuditRecordRange", "AuditSearchPage"]
 

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.json import encode
 
-from node.coordinator.interface.audit import DONE, REPEATED, AuditRecord
+from node.coordinator.state.audit.audit_records import DONE, REPEATED, AuditRecord
 
 _NEEDLES_MAX: Final = 200
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Rows, Table
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.features.audit.storage.index import STAMP
 from node.features.audit.storage.segments import AuditSegment
 

@@ -15,7 +15,7 @@ from node.features.audit.storage.segments import AuditSegment
 from node.features.audit.storage.stubs import without_stubs
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
     from node.features.audit.storage.reader import AuditLog
 
 PAGE_S: Final = 1.5

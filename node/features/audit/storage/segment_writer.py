@@ -23,10 +23,10 @@ from node.features.audit.storage.files import SegmentDrafts, SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
 from node.features.audit.storage.segments import BEFORE_ALL, AuditSegment
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperProcess,
 )
 

@@ -16,12 +16,12 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.audit import DONE, REPEATED
+from node.coordinator.state.audit.audit_records import DONE, REPEATED
 from node.features.audit.storage import index, stubs
 from node.features.audit.storage.index import BLOCK_RECORDS, GZIP, SegmentBlock, SegmentDamaged
 from node.features.audit.storage.merkle import root_of
 from node.features.audit.storage.segments import AuditSegment
-from node.framing import (
+from node.supervision.framing import (
     read_from_node,
     report_ready,
     write_to_node,

@@ -9,8 +9,8 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.audit import START
-from node.coordinator.interface.tables import PackedRows, Table
+from node.coordinator.state.audit.audit_chain import START
+from node.coordinator.state.tables import PackedRows, Table
 
 SEGMENTS_MAX: Final = 200_000
 """The maximum number of segments. Beyond it, the oldest is dropped.

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.json import encode
 
-from node.coordinator.interface.audit import digest, extend_chain, link
+from node.coordinator.state.audit.audit_chain import digest, extend_chain, link
 from node.features.audit.storage.merkle import leaves_of
 
 REMOVAL_ACTION: Final = "removeAuditRecords"

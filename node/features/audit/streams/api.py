@@ -29,9 +29,8 @@ from node.authorization import evaluator
 from node.authorization.permissions import Permission, permits
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.audit import CLUSTER
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict, NotFound
-from node.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
 from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.partitions import merge_streams
 from node.features.audit.streams.queries import (
@@ -45,7 +44,8 @@ from node.features.audit.streams.queries import (
 from node.features.audit.streams.source import backlog_per_s_max
 from node.features.audit.streams.state import AuditStreamSpec, StreamFormat, StreamKey, unknown_stream_message
 from node.features.audit.streams.views import StreamView
-from node.json_fields import Doc
+from node.schema.feature_levels import AUDIT_LOG_LEVEL, UNANNOUNCED_LEVEL
+from node.schema.json_fields import Doc
 
 TAG: Final = "audit"
 

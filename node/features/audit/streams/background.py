@@ -14,10 +14,9 @@ from functools import partial
 from typing import Any, Final, Self
 from weakref import WeakValueDictionary
 
-from node.beat import until_beat
-from node.caller import NODE_SUBJECT, Caller
+from node.authorization.caller import NODE_SUBJECT, Caller
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import ThaiyyalError, Unavailable
 from node.features.audit.moves.state import AUDIT_BLOCKS
 from node.features.audit.streams.destinations import (
@@ -47,6 +46,7 @@ from node.features.audit.streams.syslog import SyslogSink
 from node.features.audit.streams.views import StreamState, StreamView
 from node.language.steps.base import Settings
 from node.language.steps.url_rules import UrlRefused
+from node.system.beat import until_beat
 from node.worker.connections import resolver
 from node.worker.settings import WorkerSettings
 

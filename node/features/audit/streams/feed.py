@@ -20,14 +20,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.beat import BEAT_S, until_beat
 from node.errors import ThaiyyalError
 from node.features.audit.storage.reader import AuditRecordRange
 from node.features.audit.streams.formatter import AuditStreamFormatter
 from node.features.audit.streams.progress import StreamProgress
 from node.features.audit.streams.sink import AuditSink, SinkUnavailable, in_flight_bytes_max
 from node.features.audit.streams.source import AuditStreamSource
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
+from node.system.beat import BEAT_S, until_beat
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.json import encode
 
-from node.coordinator.interface.audit import DONE, REPEATED, record_of
+from node.coordinator.state.audit.audit_records import DONE, REPEATED, record_of
 from node.features.audit.storage.stubs import without_stubs
 from node.features.audit.streams import ocsf
 from node.features.audit.streams.progress import StreamProgress

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import ChainPosition
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.moves.state import AuditBlock
 from node.features.audit.storage.reader import AuditRecordRange

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Raw
 from msgspec.json import encode
 
-from node.coordinator.interface.audit import DONE, REPEATED, AuditRecord
+from node.coordinator.state.audit.audit_records import DONE, REPEATED, AuditRecord
 
 VERSION: Final = "1.3.0"
 ACCOUNT_CHANGE: Final = 3001

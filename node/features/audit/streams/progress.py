@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.json_fields import Count
+from node.schema.json_fields import Count
 
 backlog_ranges_max: Final = 16
 """The maximum number of backlog ranges. At the limit, a stream continues in order instead of skipping forward."""

@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound, RequestInvalid
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.log.maintenance import get_audit_maintenance
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams import state
@@ -19,9 +18,10 @@ from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.sink import SinkUnavailable, tls_context
 from node.features.audit.streams.state import AuditStreamSpec, StreamKey, unknown_stream_message
 from node.features.audit.streams.views import StreamView
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):

@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from node.descriptors import open_memory
 from node.features.audit.streams.destinations import StreamDestination
 from node.features.audit.streams.progress import RejectedRecords
 from node.features.audit.streams.state import AuditStreamSpec
 from node.language.steps.base import Settings
+from node.system.descriptors import open_memory
 from node.worker.http_steps.proxies import Proxies
 from thaiyyal._tls import client_context
 

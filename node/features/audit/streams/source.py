@@ -6,8 +6,8 @@ import asyncio
 from typing import Final
 from weakref import WeakValueDictionary
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import ChainPosition
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.audit import ChainPosition
 from node.features.audit.storage.reader import AuditLog, AuditRecordRange
 from node.features.audit.storage.stubs import parse_record_time
 

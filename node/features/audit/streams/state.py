@@ -9,24 +9,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.authorization.permissions import Permission
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    Arrival,
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Reference,
-    Refusal,
-    RowLimit,
-    RowMover,
-    Rows,
-    SharedRows,
-    Table,
-)
-from node.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.references import Reference
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import Arrival, RowLimit, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, SharedRows, Table
 from node.features.audit.streams.progress import StreamProgress
-from node.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
+from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
+from node.schema.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
 
 # `apply` depends on these three limits, so changing one requires a new feature level.
 cluster_streams_max: Final = 16

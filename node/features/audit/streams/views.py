@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from node.features.audit.streams.progress import RejectedRecords
 from node.features.audit.streams.state import AuditStreamSpec
-from node.json_fields import (
+from node.schema.json_fields import (
     After,
     Count,
     Doc,

@@ -13,7 +13,7 @@ from node.cluster.admin import MemberView
 from node.errors import ThaiyyalError
 from node.features.cluster.health.background import HealthService
 from node.features.cluster.health.problems import MemberHealth, member_health
-from node.json_fields import Envelope
+from node.schema.json_fields import Envelope
 
 TAG: Final = "cluster"
 

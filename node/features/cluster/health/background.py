@@ -17,7 +17,7 @@ from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.wire import decoded
 from node.errors import ThaiyyalError, Unavailable
 from node.features.cluster.health.problems import ComponentFailure, HealthReport
-from node.supervisor import PARTITION
+from node.supervision.supervisor import PARTITION
 
 _REPORT: Final = "node.health"
 _SURVEY: Final = "node.health_survey"

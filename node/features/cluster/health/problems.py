@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from node.cluster.admin import MemberView
 from node.cluster.membership.observer import CLOCK_SKEW_S
-from node.coordinator.interface.sqlite import replacement_advice
-from node.json_fields import Count, Doc, schema_name
+from node.coordinator.state.store.sqlite import replacement_advice
+from node.schema.json_fields import Count, Doc, schema_name
 
 DISK_FREE_WARN_BYTES: Final = 2 * 1024**3
 DISK_FREE_FAIL_BYTES: Final = 256 * 1024**2

@@ -31,7 +31,7 @@ from node.features.cluster.members.responses import (
     Tokens,
     TrustState,
 )
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 TAG: Final = "cluster"
 TAG_ABOUT: Final = "Manage cluster members, voters, join tokens, drains and backups."

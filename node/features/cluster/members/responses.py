@@ -8,7 +8,8 @@ from msgspec import Struct
 
 from node.api.responses.common_types import ExpectedRange
 from node.cluster.admin import ClusterView, MemberStatus, MemberView, TokenView, VoteStatus
-from node.json_fields import (
+from node.identity.sites import site_of, user_labels
+from node.schema.json_fields import (
     ClaimedName,
     Count,
     Doc,
@@ -19,7 +20,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.sites import site_of, user_labels
 
 
 class Cluster(Struct, frozen=True):

@@ -21,13 +21,13 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.signatures import Response
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import ForwardingEngine
+from node.coordinator.engine import ForwardingEngine
 from node.features.cluster.status.responses import LeaderStatus, NodeStatus, StepTypeEntry, StepTypes
 from node.features.cluster.status.sbom import bill_of_materials
-from node.json_fields import OmitIfNone
 from node.language.catalogue.custom_steps import describe_package_step
 from node.language.catalogue.functions import describe_functions
 from node.language.schema import with_custom_types, workflow_schema
+from node.schema.json_fields import OmitIfNone
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector

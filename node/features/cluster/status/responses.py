@@ -7,8 +7,8 @@ from typing import Annotated, Any, NotRequired, Required, TypedDict
 
 from msgspec import Struct
 
-from node.json_fields import Count, Doc, OmitIfEmpty, Schema, TimeText, schema_name
 from node.language.catalogue.functions import FunctionDoc
+from node.schema.json_fields import Count, Doc, OmitIfEmpty, Schema, TimeText, schema_name
 
 
 class PythonBuild(TypedDict):

@@ -14,9 +14,9 @@ from importlib.metadata import Distribution, distributions
 from typing import Any, Final
 from urllib.parse import quote
 
-from node.coordinator.interface.resources import Wheel
+from node.coordinator.state.resources.packages import Wheel
 from node.features.cluster.status.console_packages import console_packages
-from node.interpreter import bundled
+from node.system.interpreter import bundled
 from node.worker.python_steps.module_inventory import StepModule
 
 DISTRIBUTION_NAME: Final = "thaiyyal-node"

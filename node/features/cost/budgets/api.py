@@ -17,9 +17,8 @@ from node.api.responses.problems import invalid_value
 from node.api.router import Route
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
 from node.errors import Forbidden, NotFound
-from node.feature_levels import COST_LEVEL
 from node.features.cost.budgets.queries import (
     BudgetSnapshot,
     BudgetSummary,
@@ -42,8 +41,18 @@ from node.features.cost.budgets.table import (
     budget_id,
     budget_key,
 )
-from node.json_fields import Count, Doc, Envelope, Flattened, NullIfEmpty, Timestamp, from_fields, schema_name
-from node.pages import Page
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.json_fields import (
+    Count,
+    Doc,
+    Envelope,
+    Flattened,
+    NullIfEmpty,
+    Timestamp,
+    from_fields,
+    schema_name,
+)
+from node.schema.pages import Page
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 __all__ = ["delete_budget", "get_budget", "list_budgets", "put_budget"]

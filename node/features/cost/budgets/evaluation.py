@@ -7,9 +7,9 @@ import secrets
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from node.caller import acting_as
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.usage import DAY_S
+from node.authorization.caller import acting_as
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.cost.usage import DAY_S
 from node.features.cost.budgets.spending import compute_spending, period_days, spent_in, status_of
 from node.features.cost.budgets.state import BudgetVerdict, RecordBudgetVerdicts, apply_verdict
 from node.features.cost.budgets.table import BUDGETS, PERIODS, Budget, BudgetKey, BudgetNotice, budget_id
@@ -17,7 +17,7 @@ from node.features.cost.money import format_fixed_point
 from node.features.cost.prices.price_list import price_list_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final
 
-from node.coordinator.interface.executions import operation_entry
-from node.coordinator.interface.extensions import ExecutionIndex, StartAdmission
-from node.coordinator.interface.leader_extensions import StartBlocker, WaitExplainer, format_span, format_utc
-from node.coordinator.interface.rules import Transition, wait_at_gate
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import Attempt, CommandRefused, Execution, Gate, State
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.reads.wait_explainer import StartBlocker, WaitExplainer, format_span, format_utc
+from node.coordinator.run.extension_points import StartAdmission
+from node.coordinator.run.lifecycle.admission import wait_at_gate
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.state import ExecutionIndex, State
 from node.features.cost.budgets.table import (
     BUDGETS,
     BudgetQueueKey,

@@ -15,11 +15,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from node.api.shared.notifications import notification_request, start_notification
-from node.beat import until_beat
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.interfaces import ExecutionStarter
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.errors import ThaiyyalError
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import build_notice_inputs
@@ -30,6 +29,7 @@ from node.features.cost.budgets.state import (
 )
 from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetNotice, budget_id
 from node.features.cost.pricing import currency_of
+from node.system.beat import until_beat
 
 CHECK_EVERY_S: Final = 10.0
 RELEASES_PER_COMMAND: Final = 250

@@ -10,13 +10,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.shared.notifications import check_notify_workflow
+from node.authorization.caller import acting_as, current_caller, resolve_actor
 from node.authorization.permissions import Permission, permits
-from node.caller import acting_as, current_caller, resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import NotFound, RequestInvalid, ThaiyyalError
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.cost.budgets import state
 from node.features.cost.budgets.evaluation import evaluate_budgets
 from node.features.cost.budgets.notification import sample_notice_inputs
@@ -32,9 +31,10 @@ from node.features.cost.budgets.table import BUDGETS, Budget, BudgetKey, BudgetT
 from node.features.cost.budgets.tenant_check import check_tenant_exists
 from node.features.cost.money import format_fixed_point
 from node.features.cost.pricing import currency_of
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["DeleteBudgetMutation", "GetBudget", "ListBudgets", "PutBudgetMutation"]
 

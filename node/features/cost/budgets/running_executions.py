@@ -12,14 +12,15 @@ from msgspec import Struct
 
 from node.api.responses.common_types import ExpectedRange
 from node.authorization.permissions import Permission
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import Execution, Gate, SleepGroup
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.sleep import SleepGroup
 from node.features.cost.budgets.table import BudgetKey
-from node.json_fields import Count, Doc, schema_name
+from node.schema.json_fields import Count, Doc, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 etas_per_response_max: Final = 30
 """The most execution ETAs computed for one response. A budget that exceeds this reports only a count."""

@@ -12,13 +12,13 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.state import State
 from node.features.cost.budgets.table import BudgetKey, BudgetTerms, Status
 from node.features.cost.calendar_days import month_containing
 from node.features.cost.money import BILLIONTHS_PER_UNIT, format_fixed_point
 from node.features.cost.pricing import compute_bill_in_chunks
-from node.json_fields import Convert, Doc, NullIfEmpty, Timestamp, schema_name
+from node.schema.json_fields import Convert, Doc, NullIfEmpty, Timestamp, schema_name
 
 FORECAST_DAYS: Final = 7
 """The number of past days that a monthly forecast is based on. This includes each weekday once."""

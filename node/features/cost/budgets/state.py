@@ -7,16 +7,15 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition, can_pass_gate, pass_gate
-from node.coordinator.interface.state import ApplyContext, Execution, Gate, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    report_deletion,
-)
-from node.feature_levels import COST_LEVEL
+from node.authorization.tenants import key_of
+from node.coordinator.run.lifecycle.admission import can_pass_gate, pass_gate
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.references import report_deletion
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.cost.budgets.table import (
     BUDGETS,
     Budget,
@@ -27,7 +26,7 @@ from node.features.cost.budgets.table import (
     budget_id,
     budget_queue_key,
 )
-from node.tenants import key_of
+from node.schema.feature_levels import COST_LEVEL
 
 __all__ = [
     "DeleteBudget",

@@ -11,10 +11,13 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.tables import Reference, RowMover, Table, VersionedRows
-from node.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.references import Reference
+from node.coordinator.state.row_movers import RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table, VersionedRows
 from node.language.versions.calls import SubWorkflowCall
+from node.schema.json_fields import Count, Doc, Internal, NullIfEmpty, Schema, Timestamp, schema_name
 from thaiyyal.api.workflows.names import split_name
 
 Period = Literal["day", "month"]

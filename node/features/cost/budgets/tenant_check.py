@@ -6,15 +6,15 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from node.caller import DEFAULT_TENANT
-from node.coordinator.interface.access import ALL_TENANTS
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.authorization.caller import DEFAULT_TENANT
+from node.authorization.tenants import name_of, own_tenant
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
 from node.errors import RequestInvalid
 from node.features.cost.budgets.table import BUDGETS
-from node.tenants import name_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _COMPARED_MAX: Final = 2000
 """The most names that are compared to find a suggestion."""

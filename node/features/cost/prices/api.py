@@ -13,12 +13,12 @@ from node.api.responses.json_types import render
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.errors import ConsentRequired
-from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import Day
 from node.features.cost.prices.parser import PricesBody, parse_prices
 from node.features.cost.prices.price_list import Prices
 from node.features.cost.prices.queries import GetPrices, PricesView, SetPricesMutation
-from node.json_fields import Count, Doc, Flattened, NullIfEmpty, Timestamp, from_fields, schema_name
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.json_fields import Count, Doc, Flattened, NullIfEmpty, Timestamp, from_fields, schema_name
 
 __all__ = ["get_prices", "set_prices"]
 

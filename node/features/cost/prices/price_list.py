@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import Rows, Table
+from node.coordinator.state.tables import Rows, Table
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import State
+    from node.coordinator.state.state import State
 
 PRICE_LIST_KEY: Final = 1
 

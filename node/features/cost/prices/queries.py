@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
-from node.caller import resolve_actor
+from node.authorization.caller import resolve_actor
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
 from node.features.cost.prices import state
 from node.features.cost.prices.price_list import PriceList, PriceLookup, Prices, price_list_of
 from node.language.policies.resources import amounts_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["GetPrices", "SetPricesMutation"]
 

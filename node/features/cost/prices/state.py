@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command
-from node.feature_levels import COST_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
 from node.features.cost.prices.price_list import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
+from node.schema.feature_levels import COST_LEVEL
 
 __all__ = ["PRICES", "SetPrices"]
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
 
 _DAY_S: Final = 86_400
 

@@ -12,7 +12,6 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from node.analytics_query import OUTSIDE_REGION, PARTITION_UNAVAILABLE, DataGap, Freshness
 from node.api.call import Call
 from node.api.requests.query_parameters import IfInvalid, Parse
 from node.api.responses.problems import invalid_query
@@ -20,12 +19,12 @@ from node.api.responses.replies import AnyReply, StreamReply, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.analytics import ANALYTICS_PROBLEMS, merge_freshness, query_analytics, tenant_scope_of
+from node.api.shared.analytics_query import OUTSIDE_REGION, PARTITION_UNAVAILABLE, DataGap, Freshness
 from node.api.shared.partitions import query_partitions
+from node.authorization.caller import ANY_EPOCH, acting_as
 from node.authorization.permissions import Permission
-from node.caller import ANY_EPOCH, acting_as
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
 from node.errors import Conflict
-from node.feature_levels import COST_LEVEL
 from node.features.cost.calendar_days import day_text, parse_day, parse_month
 from node.features.cost.money import DIGITS, format_fixed_point, round_preserving_sum
 from node.features.cost.pricing import HOUR_S, BillLine
@@ -49,7 +48,8 @@ from node.features.cost.report.responses import (
     UnpricedNodes,
     UnpricedUsage,
 )
-from node.json_fields import Doc, JsonName, Schema, from_fields
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.json_fields import Doc, JsonName, Schema, from_fields
 
 __all__ = ["export_cost", "get_cost"]
 

@@ -17,14 +17,14 @@ from msgspec import Struct
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
 from node.errors import TooLarge
 from node.features.cost.pricing import Bill, BillLine, compute_bill_in_chunks, currency_of
 from node.features.cost.report.aggregation import CostAggregator, CostGrouping, CostReportLine, CostTotals
 from node.features.cost.report.analytics_queries import WorkflowCharge
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["GetCost", "GetCostLines", "GetCostPeriod"]
 

@@ -6,11 +6,20 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.analytics_query import Freshness
+from node.api.shared.analytics_query import Freshness
 from node.features.cost.calendar_days import Day
 from node.features.cost.money import format_fixed_point
 from node.features.cost.report.aggregation import CostLineKind
-from node.json_fields import Convert, Count, Doc, NullIfEmpty, OmitIfNone, Schema, Timestamp, schema_name
+from node.schema.json_fields import (
+    Convert,
+    Count,
+    Doc,
+    NullIfEmpty,
+    OmitIfNone,
+    Schema,
+    Timestamp,
+    schema_name,
+)
 
 _Amount = Annotated[int, Convert(format_fixed_point)]
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 
 PERCENTILE: Final = 0.99
 

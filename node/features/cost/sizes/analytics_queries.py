@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
 from node.features.cost.right_sizing.measurement import (
     MeasuredStepUsage,
     StepAttemptSelector,

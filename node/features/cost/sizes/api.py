@@ -7,7 +7,6 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from node.analytics_query import Freshness
 from node.api.call import Call
 from node.api.router import Route
 from node.api.shared.analytics import (
@@ -17,18 +16,19 @@ from node.api.shared.analytics import (
     query_partition_analytics,
     tenant_scope_of,
 )
+from node.api.shared.analytics_query import Freshness
 from node.api.shared.partitions import gather_partitions, query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.usage import DAY_S, add_quantities
-from node.feature_levels import COST_LEVEL
+from node.coordinator.state.cost.usage import DAY_S, add_quantities
 from node.features.cost.right_sizing import advice as steps
 from node.features.cost.right_sizing.measurement import MeasuredStepUsage, UsageDistribution
 from node.features.cost.sizes import nodes
 from node.features.cost.sizes.analytics_queries import MeasureLoad, MeasureSteps, NodeClassLoad
 from node.features.cost.sizes.nodes import PoolSizeVerdict
 from node.features.cost.sizes.queries import GetNodeClassPools, ListRequestedSizes
-from node.json_fields import Count, Doc, Flattened, Schema, Timestamp
 from node.language.policies.resources import NODES
+from node.schema.feature_levels import COST_LEVEL
+from node.schema.json_fields import Count, Doc, Flattened, Schema, Timestamp
 
 __all__ = ["get_node_sizes", "get_step_sizes"]
 

@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.coordinator.interface.usage import Quantities
+from node.coordinator.state.cost.usage import Quantities
 from node.features.cost.right_sizing.advice import ATTEMPTS_MIN, HEADROOM
 from node.features.cost.sizes.analytics_queries import WORK_COVERED, NodeClassLoad
 from node.language.policies.resources import CPU, SLOTS

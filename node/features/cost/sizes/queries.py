@@ -10,19 +10,20 @@ from msgspec import Struct
 
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
+from node.authorization.tenants import name_of, own_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.registry import find_registered
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.usage import DAY_S, add_quantities, kind_of, labels_in, per_second
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.cost.node_time import labels_in
+from node.coordinator.state.cost.usage import DAY_S, add_quantities, kind_of, per_second
 from node.features.cost.right_sizing.advice import DAYS, StepResourceRequest, resource_requests_in
 from node.features.cost.sizes.nodes import NodeClassPool, SizingNode
+from node.identity.sites import user_labels
 from node.language.policies.resources import SLOTS
-from node.sites import user_labels
-from node.tenants import name_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 __all__ = ["GetNodeClassPools", "ListRequestedSizes"]
 

@@ -27,11 +27,11 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.errors import Conflict
-from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import queries as q
 from node.features.debugging.breakpoints.state import BreakpointView
 from node.features.debugging.breakpoints.table import breakpoint_s_max, held_executions_max
-from node.json_fields import Doc, Envelope
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
+from node.schema.json_fields import Doc, Envelope
 
 TAG: Final = "breakpoints"
 TAG_ABOUT: Final = "Pause running executions before a step"

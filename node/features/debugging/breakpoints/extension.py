@@ -7,23 +7,21 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.extensions import AttemptPause, ExecutionIndex, TimerOwner
-from node.coordinator.interface.leader_extensions import TaskDecorator, WaitExplainer, format_utc
-from node.coordinator.interface.rules import Transition, child_link, in_doubt_write, resume_timeout
-from node.coordinator.interface.state import (
-    Attempt,
-    Execution,
-    ReadyAttempt,
-    Scope,
-    Stage,
-    State,
-    paused_attempts_of,
-    scopes_of,
-)
-from node.coordinator.interface.tables import Command, TimerSet
-from node.coordinator.interface.views import StepWaitReason
-from node.feature_levels import BREAKPOINTS_LEVEL
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_utc
+from node.coordinator.leader.workers.task_builder import TaskDecorator
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.extension_points import AttemptPause, TimerOwner
+from node.coordinator.run.lifecycle.timeouts import resume_timeout
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write
+from node.coordinator.run.retries.retry_tracking import child_link
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import paused_attempts_of, scopes_of
+from node.coordinator.state.state import ExecutionIndex, State
+from node.coordinator.state.timers import TimerSet
 from node.features.debugging.breakpoints.pausing import (
     BREAKPOINT_TIMER,
     continue_from_breakpoint,
@@ -37,6 +35,7 @@ from node.features.debugging.breakpoints.state import RecordBreakpointProblem
 from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoints
 from node.features.debugging.breakpoints.tasks import with_breakpoints
 from node.language.messages import BREAKPOINT, Task, Wait
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
 
 _PROBLEM_CHARS_MAX: Final = 500
 

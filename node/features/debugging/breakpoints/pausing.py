@@ -11,31 +11,20 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, Program, operation_entry
-from node.coordinator.interface.recordings import BreakpointEnded, LookupKind
-from node.coordinator.interface.rules import (
-    Transition,
-    add_journal_entry,
-    cancel_rate_reservation,
-    drop_edit,
-    enqueue_attempt,
-    input_replaced,
-    make_ready,
-    park,
-    restart_with_edit,
-    suspend_timeout,
-    unpark,
-)
-from node.coordinator.interface.state import (
-    Attempt,
-    BreakpointStop,
-    Execution,
-    Scope,
-    Stage,
-    scope_at,
-    times_migrated,
-)
-from node.coordinator.interface.tables import TimerKey, TimerSet
+from node.coordinator.run.lifecycle.activation import enqueue_attempt, make_ready
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
+from node.coordinator.run.lifecycle.loop_summaries import add_journal_entry
+from node.coordinator.run.lifecycle.step_rates import cancel_rate_reservation
+from node.coordinator.run.lifecycle.timeouts import suspend_timeout
+from node.coordinator.run.recordings.recorded_events import BreakpointEnded, LookupKind
+from node.coordinator.run.retries.retry_tracking import input_replaced
+from node.coordinator.run.retries.saved_progress import restart_with_edit
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Attempt, BreakpointStop, Execution, Scope, Stage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at, times_migrated
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.debugging.breakpoints.table import BREAKPOINTS, BreakpointKey
 from node.language.messages import BREAKPOINT, TRY_BITS, Wait, try_number_of
 

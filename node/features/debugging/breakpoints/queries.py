@@ -12,18 +12,20 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.api.shared.writes.repeated import check_edited_input
+from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
-from node.caller import masked_reads
+from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.leader import check_edit
-from node.coordinator.interface.leader_extensions import check_replacement_value
-from node.coordinator.interface.rules import is_repetition
-from node.coordinator.interface.state import Execution, times_migrated
-from node.coordinator.interface.tables import Refusal
-from node.coordinator.interface.views import ExecutionView
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.operations.approval_bypass import check_edit
+from node.coordinator.leader.operations.replacement_values import check_replacement_value
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.run import commands as c
+from node.coordinator.run.interventions.operation_rules import is_repetition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import times_migrated
+from node.coordinator.state.refusal import Refusal
 from node.errors import (
     Conflict,
     ExpressionInvalid,
@@ -33,7 +35,6 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
 )
-from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints import state
 from node.features.debugging.breakpoints.pausing import timer_of
 from node.features.debugging.breakpoints.state import BreakpointView, Continue, not_found_message, view_of
@@ -45,11 +46,11 @@ from node.features.debugging.breakpoints.table import (
 )
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in
 from node.language.v2.expressions.scope import ExpressionError
-from node.tenants import key_of
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 DEFAULT_DURATION_S: Final = 3600.0
 DEFAULT_PAUSED_MAX: Final = 10

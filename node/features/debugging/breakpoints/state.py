@@ -7,21 +7,16 @@ from typing import Annotated
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.rules import Transition, is_repetition, loop_has_written, remember_operation
-from node.coordinator.interface.state import (
-    Attempt,
-    CommandRefused,
-    CommandResponse,
-    Execution,
-    Scope,
-    State,
-    paused_attempts_of,
-    scope_at,
-    times_migrated,
-)
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import BREAKPOINTS_LEVEL
+from node.coordinator.run.interventions.operation_rules import is_repetition, remember_operation
+from node.coordinator.run.retries.revival import loop_has_written
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandRefused, CommandResponse
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import paused_attempts_of, scope_at, times_migrated
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.debugging.breakpoints.pausing import continue_from_breakpoint, timer_of
 from node.features.debugging.breakpoints.table import (
     BREAKPOINTS,
@@ -31,7 +26,8 @@ from node.features.debugging.breakpoints.table import (
     breakpoints_max,
     held_executions_max,
 )
-from node.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
+from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 from node.values.references import is_object
 
 

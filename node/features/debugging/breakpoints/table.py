@@ -12,7 +12,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import RowMover, Rows, Table, TableOwner
+from node.coordinator.state.row_movers import RowMover
+from node.coordinator.state.tables import Rows, Table, TableOwner
 
 breakpoints_max: Final = 100
 """The maximum number of breakpoints per tenant."""

@@ -7,8 +7,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.state import ReadyAttempt, State
-from node.coordinator.interface.tasks import results_for
+from node.coordinator.leader.workers.task_builder import results_for
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.state import State
 from node.features.debugging.breakpoints.pausing import pausable_steps
 from node.features.debugging.breakpoints.table import BREAKPOINTS
 from node.language.messages import Task, TaskBreakpoint, TaskBreakpoints

@@ -13,15 +13,15 @@ from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.step_logs import StepLogSource
+from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
-from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.errors import Conflict, RequestInvalid
 from node.features.debugging.bundles.format.value_selectors import ALL, parse_selectors
 from node.features.debugging.bundles.queries import GetBundle
 from node.features.debugging.bundles.state import RecordExport
-from node.json_fields import Doc
 from node.language import codec
+from node.schema.json_fields import Doc
 
 TAG: Final = "executions"
 

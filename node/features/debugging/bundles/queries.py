@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.audit import TEXT_CHARS_MAX
+from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX
 from node.errors import Overloaded, StorageFull, Unavailable
 from node.features.debugging.bundles.state import RecordExport
 from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class BundleExportResponse(Struct, frozen=True, array_like=True):

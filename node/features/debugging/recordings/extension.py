@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.coordinator.interface.leader_extensions import ForkPlanner, PreparedFork
-from node.coordinator.interface.state import Execution, encode_execution
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.views import ForkOperation, ForkPreview
+from node.coordinator.leader.operations.fork_planner import ForkPlanner, PreparedFork
+from node.coordinator.operations import ForkOperation, ForkPreview
+from node.coordinator.state.executions.execution import Execution, encode_execution
+from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.forks.job import ForecastForkJob, PrepareForkJob
 from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.language.messages import ControlPlan
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class RecordingForkPlanner(ForkPlanner):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
 from node.features.debugging.recordings.inspector import ExecutionInspector
 from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 

@@ -12,12 +12,13 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, operation_of
-from node.coordinator.interface.leader_extensions import PathMeter
-from node.coordinator.interface.state import Execution, scopes_of
-from node.coordinator.interface.tasks import nobody_runs, view_of
-from node.coordinator.interface.usage import sum_usages
-from node.coordinator.interface.views import ExecutionView
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.state.cost.usage import sum_usages
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
+from node.coordinator.state.executions.path_meter import PathMeter
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features import schema
 from node.features.debugging.recordings.ledger import Path
 from node.features.debugging.recordings.timeline import Timeline

@@ -11,10 +11,12 @@ from collections.abc import Collection, Iterator
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from node.coordinator.interface.executions import NIL, Program
-from node.coordinator.interface.recordings import LookupKind, RecordSnapshot, SpawnedLoop
-from node.coordinator.interface.state import Execution, LoopBody, Scope, Stage, scopes_of
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.recordings.recorded_events import LookupKind, RecordSnapshot, SpawnedLoop
+from node.coordinator.state.executions.execution import Execution, LoopBody, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features.debugging.recordings.ledger import (
     FINALLY,
     UNDO,

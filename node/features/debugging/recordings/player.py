@@ -10,49 +10,40 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import BatchTransition
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import (
-    DeadLetter,
-    EntryKind,
-    JournalEntry,
-    Program,
-    TriggerOrigin,
-    timings_of,
-    update_stopwatch,
-)
-from node.coordinator.interface.recordings import RecordedRules, Recorder
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.resources import PayloadTable
-from node.coordinator.interface.rules import (
-    accept,
-    begin,
-    child_settled,
-    end_before_restart,
-    give_slot,
-    reject_at_limit,
-    release_blocked_attempt,
-    resume_with_child_outcome,
-)
-from node.coordinator.interface.state import (
+from node.coordinator.leader.workers.task_builder import task_for
+from node.coordinator.run import commands as c
+from node.coordinator.run.apply import BatchTransition
+from node.coordinator.run.interventions.operator_actions import release_blocked_attempt
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import begin
+from node.coordinator.run.lifecycle.children import resume_with_child_outcome
+from node.coordinator.run.lifecycle.limits import give_slot, reject_at_limit
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.recordings.recorder import Recorder
+from node.coordinator.run.sagas.child_cleanup import child_settled
+from node.coordinator.run.sagas.restarts import end_before_restart
+from node.coordinator.state.commands import Command
+from node.coordinator.state.cost.usage import decode_usage
+from node.coordinator.state.effects import Effects, ReadyAttempt, no_effects
+from node.coordinator.state.executions.active_time import update_stopwatch
+from node.coordinator.state.executions.deadletters import DeadLetter
+from node.coordinator.state.executions.execution import (
     Attempt,
-    Effects,
     Execution,
     LoopBody,
-    ReadyAttempt,
     Scope,
     SegmentPhase,
     Stage,
-    State,
-    StoredDefinition,
     decode_execution,
     encode_execution,
-    no_effects,
-    scope_at,
 )
-from node.coordinator.interface.tables import Command
-from node.coordinator.interface.tasks import task_for
-from node.coordinator.interface.usage import decode_usage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, timings_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.resources.payloads import PayloadTable
+from node.coordinator.state.state import State, StoredDefinition
 from node.features import schema
 from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.recordings.source import AnyMove

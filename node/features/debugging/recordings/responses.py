@@ -9,9 +9,9 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from node.coordinator.interface.views import ExecutionEvent, ExecutionView
-from node.json_fields import Count, Doc, OmitIfNone, schema_name
+from node.coordinator.engine import ExecutionEvent, ExecutionView
 from node.language.messages import StepError
+from node.schema.json_fields import Count, Doc, OmitIfNone, schema_name
 from node.values.fields import BigValue
 
 RoundStatus = Literal["running", "completed", "failed", "cancelled"]

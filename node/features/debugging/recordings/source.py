@@ -8,10 +8,10 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
-from node.coordinator.interface.commands import PostApprovalMessage
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.recordings import RecordingPart
-from node.coordinator.interface.recordings import recorded_events as m
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.approvals import PostApprovalMessage
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.executions.recordings import RecordingPart
 from node.features.debugging.breakpoints.state import Continue
 
 RecordedCommand = (

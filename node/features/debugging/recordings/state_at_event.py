@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.views import StepView
+from node.coordinator.engine import StepView
 from node.features.debugging.recordings.changes import changes_at
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
 from node.features.debugging.recordings.iteration_results import iteration_results_at

@@ -12,16 +12,17 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import (
+from node.coordinator.engine import ExecutionEvent, ExecutionView, StepView
+from node.coordinator.state.executions.execution import Attempt, BreakpointStop, Execution, LoopBody, Stage
+from node.coordinator.state.executions.journal import (
     EntryKind,
     JournalEntry,
-    Program,
     operation_of,
     steps_of,
     timings_of,
 )
-from node.coordinator.interface.state import Attempt, BreakpointStop, Execution, LoopBody, Stage, scopes_of
-from node.coordinator.interface.views import ExecutionEvent, ExecutionView, StepView
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features.debugging.recordings.incremental_views import view_with_steps
 from node.features.debugging.recordings.ledger import Path
 from node.features.debugging.recordings.timeline import Timeline

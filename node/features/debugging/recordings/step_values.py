@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from node.coordinator.interface.views import StepView
+from node.coordinator.engine import StepView
 from node.features.debugging.recordings.changes import field_name
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
 from node.features.debugging.recordings.responses import StepInputValue, StepValues

@@ -11,18 +11,13 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import JournalEntry, JournalExpander, Program, expand, steps_of
-from node.coordinator.interface.recordings import JournaledReports, PriorRecord, RecordSnapshot
-from node.coordinator.interface.state import (
-    Execution,
-    SegmentPhase,
-    StoredDefinition,
-    decode_control,
-    decode_execution,
-    scopes_of,
-    times_migrated,
-)
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run.recordings.recorded_events import JournaledReports, PriorRecord, RecordSnapshot
+from node.coordinator.state.executions.execution import Execution, SegmentPhase, decode_execution
+from node.coordinator.state.executions.journal import JournalEntry, JournalExpander, expand, steps_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of, times_migrated
+from node.coordinator.state.state import StoredDefinition, decode_control
 from node.features.debugging.recordings.player import (
     AcceptedReport,
     ClosedSegment,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.features.debugging.recordings.jobs import RecordingReader
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.decryption import RecordingDecryptor

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.state import Stage, scopes_of
+from node.coordinator.run import commands as c
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features.debugging.replay import external_events
 
 if TYPE_CHECKING:

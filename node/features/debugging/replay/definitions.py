@@ -11,9 +11,9 @@ from typing import Final
 
 from msgspec.structs import replace as with_fields
 
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.tables import encode
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.tables import encode
 from node.features.debugging.recordings.process.messages import LanguageEnvironment
 from node.features.debugging.replay.local_code import with_local_package
 from node.features.debugging.replay.renames import match_steps

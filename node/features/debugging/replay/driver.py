@@ -16,30 +16,25 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import RECEIVED, Program
-from node.coordinator.interface.in_process import InProcessEngine
-from node.coordinator.interface.recordings import NumberedEvent
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.rules import (
-    Transition,
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.run import commands as c
+from node.coordinator.run.encoded_values import RECEIVED
+from node.coordinator.run.lifecycle.children import (
     compensation_problem,
     has_compensations,
     may_be_in_doubt,
     outcome_of,
     resume_with_child_outcome,
 )
-from node.coordinator.interface.state import (
-    Attempt,
-    AttemptKey,
-    Effects,
-    Execution,
-    Scope,
-    Stage,
-    scope_at,
-    scopes_of,
-)
-from node.coordinator.interface.tables import Command, TimerSet
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.effects import Effects
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import NumberedEvent
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
+from node.coordinator.state.timers import TimerSet
 from node.features import schema
 from node.features.debugging.replay import external_events, startup
 from node.features.debugging.replay.context import ReplayContext

@@ -6,38 +6,31 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import PostApprovalMessage
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import EntryKind, operation_of
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.rules import (
-    Transition,
-    add_to_record,
-    begin_again,
-    child_settled,
-    end_execution,
-    give_slot,
-    has_compensations,
-    leave_gate,
-    reject_at_limit,
-    release_blocked_attempt,
-    reopen,
-    reopen_child,
-    revive,
-    terminate,
-)
-from node.coordinator.interface.state import (
-    CommandRefused,
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.approvals import PostApprovalMessage
+from node.coordinator.run.interventions.operator_actions import release_blocked_attempt, terminate
+from node.coordinator.run.lifecycle.admission import begin_again
+from node.coordinator.run.lifecycle.children import has_compensations
+from node.coordinator.run.lifecycle.limits import give_slot, reject_at_limit
+from node.coordinator.run.lifecycle.resolution import reopen
+from node.coordinator.run.lifecycle.termination import end_execution, leave_gate
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.retries.findings import add_to_record
+from node.coordinator.run.retries.revival import revive
+from node.coordinator.run.sagas.child_cleanup import child_settled, reopen_child
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import (
     Execution,
     Gate,
-    Saga,
     Stage,
-    decided_status,
     decode_execution,
     encode_execution,
-    times_migrated,
 )
-from node.coordinator.interface.tables import Command
+from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.scopes import decided_status, times_migrated
 from node.features.debugging.breakpoints import pausing as breakpoints
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.timeline import TimelineTurn

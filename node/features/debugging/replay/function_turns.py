@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import CallHistory
+from node.coordinator.state.executions.call_history import CallHistory
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.outcomes import run_synchronously
 from node.features.debugging.replay.tasks import ReplayedTask, renumber_result

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from itertools import pairwise
 
-from node.coordinator.interface.executions import RECEIVED, Program
-from node.coordinator.interface.state import Execution
+from node.coordinator.run.encoded_values import RECEIVED
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.definitions import REMOVED_PREFIX
 from node.features.debugging.replay.findings import DIFFERENT_END_TEXT, LATER

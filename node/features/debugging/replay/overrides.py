@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.coordinator.interface.executions import Program
+from node.coordinator.state.executions.program import Program
 from node.features.debugging.replay.change import ValueOverride
 from node.language import codec
 from node.language.plan import StepPlan

@@ -10,12 +10,14 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import STARTED
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.rules import duration_s
-from node.coordinator.interface.state import Execution, ReadyAttempt, Stage, scope_at, scopes_of
-from node.coordinator.interface.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
+from node.coordinator.run import commands as c
+from node.coordinator.run.encoded_values import STARTED
+from node.coordinator.run.lifecycle.attempts import duration_s
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.scopes import scope_at, scopes_of
 from node.features.debugging.breakpoints.state import Continue
 from node.features.debugging.recordings.player import DeadLetterRedriven, InputEdited
 from node.features.debugging.recordings.timeline import Timeline, TimelineTurn

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import EntryKind
-from node.coordinator.interface.recordings import parts_of
-from node.coordinator.interface.rules import Transition, close_attempt, leave_active, record_end
-from node.coordinator.interface.state import SegmentPhase, encode_execution
+from node.coordinator.run import commands as c
+from node.coordinator.run.lifecycle.attempts import close_attempt, leave_active, record_end
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import SegmentPhase, encode_execution
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.recordings import parts_of
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.replay.driver import LocatedAttempt, ReplayDriver
 from node.features.debugging.replay.rule import CallbackCommand

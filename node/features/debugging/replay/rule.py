@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from node.coordinator.interface.commands import BatchTransition
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.recordings import LookupKind, Recorder
-from node.coordinator.interface.rules import Transition, end_before_restart
-from node.coordinator.interface.state import Attempt, CommandResponse, Effects, Execution, Gate, Scope, State
-from node.coordinator.interface.tables import InternalCommand
+from node.coordinator.run.apply import BatchTransition
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.recordings.recorder import Recorder
+from node.coordinator.run.sagas.restarts import end_before_restart
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.effects import CommandResponse, Effects
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate, Scope
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import State
 
 _FORCE_LOOKUPS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
 """A dummy value for `Recorder.answers`. While that is not empty, the rule skips none of its lookups."""

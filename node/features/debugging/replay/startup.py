@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import outstanding
-from node.coordinator.interface.recordings import RecordedRules
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.rules import Transition, accept, finish, open_roots
-from node.coordinator.interface.state import (
-    Execution,
-    Gate,
-    Saga,
-    StoredDefinition,
-    decode_execution,
-    encode_execution,
-)
-from node.coordinator.interface.tables import TimerKey, TimerSet
+from node.coordinator.run.apply import outstanding
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import open_roots
+from node.coordinator.run.lifecycle.termination import finish
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Gate, decode_execution, encode_execution
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.state import StoredDefinition
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.debugging.recordings.timeline import Timeline
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.decryption import RecordingDecryptor

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from node.coordinator.interface.executions import Program
+from node.coordinator.state.executions.program import Program
 
 
 def steps_before(program: Program, step: int) -> set[int]:

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace as with_fields
 
-from node.coordinator.interface.state import AttemptKey
+from node.coordinator.state.executions.execution import AttemptKey
 from node.features.debugging.replay.context import ReplayContext
 from node.features.debugging.replay.definitions import DefinitionPairing, ReplayDefinition, anchor_of
 from node.features.debugging.replay.effect_steps import replay_step

@@ -17,12 +17,11 @@ from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
+from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
-from node.caller import masked_reads
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.rpc.queries import Query
 from node.errors import Conflict
-from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.features.debugging.recordings.process.pool import recording_level_error
 from node.features.debugging.time_travel.queries import (
     EvaluateAtEvent,
@@ -35,7 +34,8 @@ from node.features.debugging.time_travel.queries import (
 from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
 from node.features.debugging.time_travel.responses import SCHEMAS as SCHEMAS
 from node.features.debugging.time_travel.responses import EvaluationJson, LineageJson
-from node.json_fields import Doc, Schema
+from node.schema.feature_levels import LEVEL_0_23, RECORDING_LEVEL
+from node.schema.json_fields import Doc, Schema
 from node.values.fields import mapper_of, values_in
 
 TAG: Final = "executions"

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from node.api.shared.function_replays import FunctionReplayer, FunctionTask
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.state import decode_execution
+from node.coordinator.state.executions.execution import decode_execution
 from node.features.debugging.recordings.evaluation import EvaluateJob, FindFirstEventJob
 from node.features.debugging.recordings.function_at_event import FunctionAtEventJob
 from node.features.debugging.recordings.lineage.job import LineageJob
@@ -20,11 +20,11 @@ from node.features.debugging.recordings.lineage.lines import ValueLineage
 from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.features.debugging.recordings.responses import EvaluationResult, StateAtEvent
 from node.features.debugging.recordings.state_at_event import StateAtEventJob
-from node.json_fields import Count, Doc, NullIfEmpty, schema_name
+from node.schema.json_fields import Count, Doc, NullIfEmpty, schema_name
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class StateAtEventResponse(Struct, frozen=True, array_like=True):

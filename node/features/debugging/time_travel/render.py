@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.api.responses.json_types import render
 from node.api.responses.render import execution_json, step_object
 from node.api.responses.replies import as_json
-from node.coordinator.interface.views import StepView
+from node.coordinator.engine import StepView
 from node.features.debugging.recordings.responses import StateAtEvent
 from node.features.debugging.time_travel.queries import (
     EvaluationResponse,
@@ -25,7 +25,7 @@ from node.features.debugging.time_travel.responses import (
     StateAtEventJson,
     StepValuesJson,
 )
-from node.json_fields import from_fields
+from node.schema.json_fields import from_fields
 
 _CACHED_STEPS_MAX: Final = 16_384  # some 15 MB
 

@@ -13,7 +13,7 @@ from node.api.openapi.schema import TEXT, Json, object_of, ref
 from node.api.openapi.type_schemas import SchemaBuilder
 from node.api.responses.common_types import ErrorJson
 from node.api.responses.render import event_object
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
 from node.features.debugging.recordings.lineage.lines import LineageLine
 from node.features.debugging.recordings.responses import (
     IterationResults,
@@ -22,7 +22,7 @@ from node.features.debugging.recordings.responses import (
     StepInputValue,
     ValueChange,
 )
-from node.json_fields import (
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,

@@ -17,8 +17,8 @@ from node.api.requests.query_parameters import Parse
 from node.api.responses.problems import invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
+from node.authorization.caller import person_of
 from node.authorization.permissions import Permission
-from node.caller import person_of
 from node.errors import TooLarge
 from node.features.editor.drafts.content import DraftContent, unpack_draft
 from node.features.editor.drafts.queries import (
@@ -28,7 +28,7 @@ from node.features.editor.drafts.queries import (
     ListDrafts,
     PutDraftMutation,
 )
-from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, from_fields, schema_name
+from node.schema.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Timestamp, from_fields, schema_name
 
 TAG: Final = "drafts"
 TAG_ABOUT: Final = "Unsaved workflow drafts"

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final, Self
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import ThaiyyalError
 from node.features.editor.drafts.state import DRAFTS, ExpireDrafts
 

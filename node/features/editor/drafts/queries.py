@@ -18,7 +18,7 @@ from node.features.editor.drafts.state import DRAFTS, DraftSummary, StoredDraft
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class DraftView(Struct, frozen=True, array_like=True):

@@ -17,9 +17,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import DraftLimits, InternalCommand, Refusal, Rows, Table
-from node.feature_levels import DRAFTS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.limits import DraftLimits
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import DRAFTS_LEVEL
 
 DraftKey = tuple[str, str]  # (tenant, id)
 

@@ -27,12 +27,11 @@ from node.api.responses.replies import AnyReply, Reply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
+from node.authorization.caller import acting_as
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
-from node.caller import acting_as
-from node.coordinator.interface.views import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
+from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
-from node.feature_levels import TEST_RUNS_LEVEL
 from node.features.editor.test_runs.background import EditorProcessPool
 from node.features.editor.test_runs.classification import classify_test_run
 from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
@@ -53,10 +52,11 @@ from node.features.editor.test_runs.sample_runs.cluster_run import (
     wait_for_verdict,
     with_read_permission,
 )
-from node.json_fields import Doc
 from node.language.loading.loader import steps_max
 from node.language.messages import WorkflowClassification
 from node.language.v2.plan import LOOP_DEPTH_MAX
+from node.schema.feature_levels import TEST_RUNS_LEVEL
+from node.schema.json_fields import Doc
 from node.telemetry.trace_ids import current_trace
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope

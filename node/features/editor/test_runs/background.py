@@ -29,15 +29,15 @@ from node.features.editor.test_runs.messages import (
 )
 from node.features.editor.test_runs.queries import SourceExecutionValues
 from node.features.editor.test_runs.sample_runs.cluster_run import SampleRunBuilder
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperPool,
     HelperProcess,
     SupervisedHelper,
 )
-from node.job_limit import JobLimit
+from node.supervision.job_limit import JobLimit
 
 log = logging.getLogger(__name__)
 

@@ -11,10 +11,10 @@ from contextlib import suppress
 from node.api.call import Call
 from node.cluster.payloads.queries import GetInputClassification
 from node.errors import RequestInvalid
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.editor.test_runs.messages import EncodedTestRun, RunOutline
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_inputs import classes_in, merge_classifications
 from node.values.references import fields_of, text_of_element
 

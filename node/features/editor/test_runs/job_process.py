@@ -50,11 +50,6 @@ from node.features.editor.test_runs.planning.sample_definition import build_samp
 from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.queries import SourceExecutionValues
 from node.features.editor.test_runs.responses import EvaluationResponse, ScopeResponse
-from node.framing import (
-    read_from_node,
-    report_ready,
-    write_to_node,
-)
 from node.language import codec
 from node.language.definition import LoadError
 from node.language.mocks.provided_results import TEST_RUN_KEY
@@ -62,6 +57,11 @@ from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.pins import select_packages
 from node.language.packages.steps import step_type_of, step_types_of
 from node.language.policies.node_labels import placeholder_step_type
+from node.supervision.framing import (
+    read_from_node,
+    report_ready,
+    write_to_node,
+)
 from node.values.credentials import Credentials
 from thaiyyal.host.limits import confine
 

@@ -8,14 +8,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import current_caller
 from node.authorization.evaluator import INLINE_WORKFLOW
 from node.authorization.permissions import Permission
-from node.caller import current_caller
 from node.cluster.classified_data import classified_data
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.views import TEST_RUN_TAG
+from node.coordinator.engine import TEST_RUN_TAG
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict as GetVerdict  # for discovery
 from node.language.messages import ControlPlan, WorkflowClassification
 from node.language.mocks.provided_results import PREFIX
@@ -23,7 +24,7 @@ from node.values.fields import BigValue, Plain
 from node.values.references import REFERENCE_MARKER, fields_of, object_of, text_of_element
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class SourceExecutionValues(Struct, frozen=True, array_like=True):

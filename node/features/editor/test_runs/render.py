@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Raw
 
 from node.api.responses.render import error_object, to_json_data, value_json
-from node.coordinator.interface.views import FULL_TEST_RUN, TEST_RUN_TAG, ExecutionView
+from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, ExecutionView
 from node.features.editor.test_runs.planning.recorded_runs import Path, parse_loop_id, results_in_loops
 from node.features.editor.test_runs.responses import EditorRunView
 from node.language import codec

@@ -7,7 +7,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Struct, field
 
-from node.json_fields import Count, Doc, schema_name
+from node.schema.json_fields import Count, Doc, schema_name
 
 
 @schema_name("Sight")

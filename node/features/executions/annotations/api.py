@@ -11,9 +11,9 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.feature_levels import LEVEL_0_24
 from node.features.executions.annotations.queries import Annotations, GetAnnotations
-from node.json_fields import Doc
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import Doc
 
 TAG: Final = "executions"
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.registry import find_registered
-from node.json_fields import Doc
+from node.coordinator.leader.versions.registry import find_registered
+from node.schema.json_fields import Doc
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class Annotations(Struct, frozen=True):

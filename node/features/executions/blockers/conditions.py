@@ -6,14 +6,14 @@ import asyncio
 import shlex
 from typing import TYPE_CHECKING
 
-from node.coordinator.interface.leader_extensions import WaitExplainer, format_utc
-from node.coordinator.interface.rules import TriggerRows
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_utc
+from node.coordinator.run.lifecycle.triggers import TriggerRows
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.wording import CLUSTER_PAUSED, RESUME_CLUSTER
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 def add_capacity_limits(report: BlockerReport, leader: Coordinator) -> None:

@@ -14,7 +14,7 @@ from node.features.executions.blockers.report import BlockerReport, Blockers
 from node.features.executions.blockers.waiting_executions import add_waiting_executions
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ListBlockers(Query[Blockers], frozen=True):

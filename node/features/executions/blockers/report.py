@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import current_caller
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
-from node.caller import current_caller
-from node.coordinator.interface.state import Execution
-from node.json_fields import Count, Doc, JsonName, NullIfEmpty, schema_name
+from node.coordinator.state.executions.execution import Execution
+from node.schema.json_fields import Count, Doc, JsonName, NullIfEmpty, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 BLOCKERS_MAX: Final = 200
 """The most blockers in one response."""

@@ -10,12 +10,15 @@ from collections.abc import Hashable
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.executions import Program, business_key_of, workflow_slot_key
-from node.coordinator.interface.leader_extensions import WaitExplainer
-from node.coordinator.interface.rules import trigger_rows_of
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import Execution, Gate, Stage, scopes_of
-from node.coordinator.interface.tasks import cleanup_problem
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.reads.cleanup_views import cleanup_problem
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.state.executions.execution import Execution, Gate, Stage
+from node.coordinator.state.executions.key_index import business_key_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.flow_control.slots import workflow_slot_key
 from node.features.executions.blockers.report import Blocker, BlockerReport
 from node.features.executions.explanations.cleanup import explain_cleanup
 from node.features.executions.explanations.functions import is_nondeterministic
@@ -26,7 +29,7 @@ from node.features.executions.explanations.why import explain_whole
 from node.language.v2.steps.code import NONDETERMINISTIC
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _GATE_CODES: Final[dict[int, str]] = {
     Gate.TURN: "trigger_limit",

@@ -13,10 +13,10 @@ from node.api.requests.short_ids import execution_id_of
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.feature_levels import LEVEL_0_23
 from node.features.executions.calls.queries import CallPage, ListCalls
-from node.json_fields import Doc
 from node.language.codec import encode
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Doc
 from node.values.references import fields_of
 
 TAG: Final = "executions"

@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.state import NEVER, CallHistory, EventKind, Execution
-from node.json_fields import Count, Doc, OmitIfNone, Timestamp, schema_name
+from node.coordinator.state.executions.call_history import NEVER, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Execution
+from node.schema.json_fields import Count, Doc, OmitIfNone, Timestamp, schema_name
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 page_bytes_max: Final = 1024 * 1024
 """A page ends early once its inline values have this size."""

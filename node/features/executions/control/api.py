@@ -47,13 +47,13 @@ from node.api.shared.key_addresses import KeyAddressedParameters
 from node.api.shared.queries import SendSignal, SendSignalByKey, SendSignalToStep
 from node.api.shared.rounded_decimals import refuse_rounded_decimals
 from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
+from node.authorization.caller import DRY_RUN, acting_as
 from node.authorization.permissions import Permission
-from node.caller import DRY_RUN, acting_as
-from node.coordinator.interface.views import (
+from node.coordinator.engine import KeyedSignal
+from node.coordinator.operations import (
     ExecutionExplanation,
     ForkOperation,
     ForkPreview,
-    KeyedSignal,
     Operation,
     PauseOperation,
     ResolveOperation,
@@ -63,7 +63,6 @@ from node.coordinator.interface.views import (
     TerminateOperation,
 )
 from node.errors import Conflict, Problem, ThaiyyalError
-from node.feature_levels import LEVEL_0_23, RECORDING_LEVEL, STEP_ADDRESSING_LEVEL
 from node.features.executions.control.keyed_signals import SignalStart, signal_by_key, signal_or_start
 from node.features.executions.control.queries import (
     CancelExecution,
@@ -71,8 +70,9 @@ from node.features.executions.control.queries import (
     ForecastFork,
     OperateOnExecution,
 )
-from node.json_fields import Doc, Flattened
 from node.language.v2.steps.approval_decisions import signal_chars_max
+from node.schema.feature_levels import LEVEL_0_23, RECORDING_LEVEL, STEP_ADDRESSING_LEVEL
+from node.schema.json_fields import Doc, Flattened
 from node.telemetry.trace_ids import current_trace
 from node.values.references import VALUE_INLINE_MAX
 

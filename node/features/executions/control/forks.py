@@ -18,49 +18,40 @@ from msgspec.structs import replace
 from node.api.shared.function_replays import DATA_ERASED, FunctionReplayer
 from node.api.shared.writes.repeated import check_fork, with_writes_of_relatives
 from node.api.shared.writes.report import report_writes, with_steps_in_doubt
+from node.authorization.caller import current_caller
 from node.authorization.permissions import Permission
-from node.caller import current_caller
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.authorization import may_create_tokens
-from node.coordinator.interface.commands import CHANGED, as_intervention
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.executions import Program, workflow_name
-from node.coordinator.interface.leader import check_not_refused
-from node.coordinator.interface.leader_extensions import (
-    ForkPlanner,
-    PreparedFork,
-    ValueGuard,
-    parse_step_in_round,
-)
-from node.coordinator.interface.recordings import InheritedValues
-from node.coordinator.interface.registry import (
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.engine import DRAFT_SUFFIX, ExecutionView, StartRequest
+from node.coordinator.leader.operations.fork_planner import ForkPlanner, PreparedFork, parse_step_in_round
+from node.coordinator.leader.operations.reruns import check_not_refused
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.leader.security.token_permission import may_create_tokens
+from node.coordinator.leader.security.value_guard import ValueGuard
+from node.coordinator.leader.versions.definition_checks import (
     check_analytics_access,
     check_feature_levels,
     check_no_mistakes,
     check_packages_usable,
 )
-from node.coordinator.interface.rules import build_fork, handler_refusal, supplied_results, uncombined_inputs
-from node.coordinator.interface.state import (
-    Execution,
-    StartAccepted,
-    decode_control,
-    decode_execution,
-    encode_execution,
-)
-from node.coordinator.interface.tasks import nobody_runs, view_of
-from node.coordinator.interface.views import (
-    DRAFT_SUFFIX,
-    ExecutionView,
-    ForkOperation,
-    ForkPreview,
-    StartRequest,
-)
+from node.coordinator.operations import ForkOperation, ForkPreview
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.interventions import CHANGED, as_intervention
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
+from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.run.retries.findings import supplied_results
+from node.coordinator.run.sagas.inheritance import handler_refusal
+from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.flow_control.slots import workflow_name
+from node.coordinator.state.state import decode_control
 from node.errors import Conflict, NotFound, NotRecorded, RequestInvalid, TooLarge
-from node.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.language import codec
 from node.language.analysis.state_uses import StateUse
 from node.language.messages import ControlPlan, NewDataKey
+from node.schema.feature_levels import EXTENDED_FIELDS_LEVEL, RECORDING_LEVEL
 from node.telemetry.trace_ids import normalize_trace
 from node.values.encrypted_format import is_opaque
 from node.values.input_binding import bind_opaque_inputs
@@ -69,7 +60,7 @@ from node.values.references import ReferenceInvalid, fields_of, object_of
 from thaiyyal.workflows.declarations import EXACT_RESULT
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class _Target(NamedTuple):

@@ -17,10 +17,10 @@ from node.api.shared.queries import SendSignalByKey
 from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import ExecutionView, KeyedSignal, StartOptions, StartRequest
+from node.coordinator.engine import ExecutionView, KeyedSignal, StartOptions, StartRequest
 from node.errors import AgreementNeeded, Conflict, RequestInvalid, ThaiyyalError
-from node.feature_levels import LEVEL_0_23
 from node.features.executions.lifecycle.starts import Tags
+from node.schema.feature_levels import LEVEL_0_23
 from node.telemetry.trace_ids import current_trace
 
 _RECEIVERS_MAX: Final = 20

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from node.api.shared.writes.repeated import RetryCheck
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.interface.views import (
+from node.coordinator.engine import ExecutionView
+from node.coordinator.operations import (
     ExecutionExplanation,
-    ExecutionView,
     ForkOperation,
     ForkPreview,
     Operation,
@@ -22,7 +22,7 @@ from node.features.executions.control.forks import check_accepts_values, forecas
 from node.features.executions.explanations.why import explain_execution
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ExplainExecution(Query[ExecutionExplanation], frozen=True):

@@ -5,12 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from node.api.shared.writes.report import resolve_command
-from node.coordinator.interface.approvals import format_names
-from node.coordinator.interface.executions import EntryKind, Program
-from node.coordinator.interface.rules import blocking_writes, format_place, start_again_command
-from node.coordinator.interface.state import PERSON, RESTARTED, Execution, is_compensated
-from node.coordinator.interface.tasks import cleanup_view
-from node.coordinator.interface.views import CleanupView, StepPlace, StepWaitReason
+from node.coordinator.engine import CleanupView, StepPlace
+from node.coordinator.leader.reads.cleanup_views import cleanup_view
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.approvals.decisions import format_names
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.interventions.operation_rules import start_again_command
+from node.coordinator.run.sagas.compensations import blocking_writes
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.saga import PERSON, RESTARTED
+from node.coordinator.state.executions.scopes import is_compensated
 from node.features.executions.explanations.wording import format_count
 
 _OUTCOMES = {

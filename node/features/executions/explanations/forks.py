@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from node.api.shared.writes.repeated import repeated_by_retry
 from node.api.shared.writes.resent import join_names
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.rules import forks_of
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.views import ExecutionExplanation
+from node.coordinator.operations import ExecutionExplanation
+from node.coordinator.run.lifecycle.idempotency_keys import forks_of
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.program import Program
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _FORKS_MAX: Final = 3
 

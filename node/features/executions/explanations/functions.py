@@ -6,10 +6,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program, letter_id
-from node.coordinator.interface.rules import calls_max, history_bytes_max, inline_size
-from node.coordinator.interface.state import Attempt, EventKind, Execution, Scope, Stage, State, scopes_of
-from node.coordinator.interface.views import StepWaitReason
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.calls.events import calls_max
+from node.coordinator.run.calls.history_size import history_bytes_max, inline_size
+from node.coordinator.state.executions.call_history import EventKind
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leftovers import describe_call
 from node.features.executions.explanations.wording import format_count
 from node.language.v2.steps.code import NONDETERMINISTIC

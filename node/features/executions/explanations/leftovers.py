@@ -5,18 +5,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any, Final
 
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import (
-    SIGNALS_UNREAD,
-    TASK_CUT_OFF,
-    EntryKind,
-    Finding,
-    Program,
-    operation_of,
-)
-from node.coordinator.interface.rules import format_place
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.views import StepWaitReason
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import SIGNALS_UNREAD, TASK_CUT_OFF, EntryKind, operation_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import Finding
 from node.features.executions.explanations.wording import format_count
 
 _FINDINGS_MAX: Final = 20

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import TURN, Program, TriggerOrigin
-from node.coordinator.interface.leader_extensions import WaitExplainer
-from node.coordinator.interface.rules import trigger_rows_of
-from node.coordinator.interface.state import PERSON, Attempt, Execution, Gate, Stage, State, scopes_of
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.state.executions.execution import Attempt, Execution, Gate, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.saga import PERSON
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.slots import TURN
+from node.coordinator.state.state import State
 
 _HOLDERS_NAMED: Final = 3
 _HOLDERS_CHECKED: Final = 100

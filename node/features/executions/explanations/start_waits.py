@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.executions import Program, business_key_of
-from node.coordinator.interface.leader_extensions import format_span, format_utc
-from node.coordinator.interface.state import Execution, Gate, State
+from node.coordinator.leader.reads.wait_explainer import format_span, format_utc
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.key_index import business_key_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import State
 from node.features.executions.explanations.slot_holders import stall_of
 from node.features.executions.explanations.wording import format_count
 

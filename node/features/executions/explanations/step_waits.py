@@ -5,12 +5,16 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 
-from node.coordinator.interface.approvals import APPROVAL, deciders_of, format_names, votes_missing
-from node.coordinator.interface.executions import CLOSED, HALF_OPEN, Program, letter_id
-from node.coordinator.interface.leader_extensions import WaitExplainer, format_span, format_utc
-from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, State
-from node.coordinator.interface.tasks import purge_effect
-from node.coordinator.interface.views import StepWaitReason
+from node.coordinator.leader.reads.cleanup_views import purge_effect
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_span, format_utc
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.run.approvals.approval_quorum import deciders_of, votes_missing
+from node.coordinator.run.approvals.decisions import APPROVAL, format_names
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.flow_control.breakers import CLOSED, HALF_OPEN
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.wording import format_command, format_count
 from node.features.executions.explanations.worker_waits import explain_ready

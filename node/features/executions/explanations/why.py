@@ -12,26 +12,18 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.api.shared.writes.report import report_writes, with_writes
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.leader_extensions import WaitExplainer, format_span, format_utc
-from node.coordinator.interface.rules import (
-    CANNOT_CONTINUE,
-    format_place,
-    trigger_rows_of,
-    why_writes_would_repeat,
-)
-from node.coordinator.interface.state import (
-    PHASE_MASK,
-    Execution,
-    Gate,
-    Scope,
-    SegmentPhase,
-    State,
-    scopes_of,
-)
-from node.coordinator.interface.statistics import DurationQuantiles
-from node.coordinator.interface.tasks import status_of
-from node.coordinator.interface.views import ExecutionExplanation, Status, StepWaitReason
+from node.coordinator.leader.reads.views import status_of
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_span, format_utc
+from node.coordinator.operations import ExecutionExplanation, Status, StepWaitReason
+from node.coordinator.prediction.step_stats import DurationQuantiles
+from node.coordinator.run.commands.operations import format_place
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
+from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, Gate, Scope, SegmentPhase
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.executions.explanations.cleanup import (
     cleanup_reasons,
     explain_cleanup,
@@ -55,7 +47,7 @@ from node.features.executions.explanations.step_waits import explain_attempt
 from node.features.executions.explanations.wording import CLUSTER_PAUSED, RESUME_CLUSTER, format_count
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 REASONS_MAX: Final = 200

@@ -5,11 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.leader_extensions import WaitExplainer, format_utc, matching_members
-from node.coordinator.interface.scheduling import AttemptQueuePosition, UnschedulableReason
-from node.coordinator.interface.state import Attempt, Execution, Scope, Stage, State
-from node.coordinator.interface.views import StepWaitReason
+from node.coordinator.leader.reads.wait_explainer import WaitExplainer, format_utc, matching_members
+from node.coordinator.leader.scheduling.queue_position import AttemptQueuePosition
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
+from node.coordinator.operations import StepWaitReason
+from node.coordinator.state.executions.execution import Attempt, Execution, Scope, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import State
 from node.features.executions.explanations.leader_view import LeaderView
 from node.features.executions.explanations.wording import (
     CLUSTER_PAUSED,

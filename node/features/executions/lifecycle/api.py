@@ -33,21 +33,14 @@ from node.api.shared.queries import GetHistory, ListExecutions
 from node.api.shared.rounded_decimals import refuse_rounded_start
 from node.api.shared.times import parse_time_parameter
 from node.api.signatures import Response
+from node.authorization.caller import acting_as, masked_reads
 from node.authorization.permissions import Permission
-from node.caller import acting_as, masked_reads
-from node.coordinator.interface.leader import SLICE_UNITS
-from node.coordinator.interface.tables import LEVEL
-from node.coordinator.interface.views import (
-    TERMINAL,
-    ExecutionEvent,
-    ExecutionSummary,
-    ExecutionView,
-    StartRequest,
-    Status,
-)
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, StartRequest
+from node.coordinator.loop_share import SLICE_UNITS
+from node.coordinator.operations import Status
+from node.coordinator.state.executions.duration import duration_s
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
-from node.execution_duration import duration_s
-from node.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
 from node.features.executions.lifecycle.lookup import search_text, with_lookup
 from node.features.executions.lifecycle.openapi import BUSINESS_KEY, DURATION, STARTS_AT
 from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
@@ -64,7 +57,8 @@ from node.features.executions.lifecycle.starts import (
     wait_s_max,
     without_hidden_data,
 )
-from node.json_fields import (
+from node.schema.feature_levels import EXECUTION_INPUTS_LEVEL, LEVEL_0_23
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,
@@ -76,7 +70,7 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.pages import Page
+from node.schema.pages import Page
 
 TAG: Final = "executions"
 TAG_ABOUT: Final = "Start, read, follow and cancel executions."

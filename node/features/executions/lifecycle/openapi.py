@@ -20,7 +20,8 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.openapi.type_schemas import SchemaBuilder
-from node.coordinator.interface.views import LateResultView, Status, StepStatus
+from node.coordinator.engine import StepStatus
+from node.coordinator.operations import LateResultView, Status
 
 _DEFINITION: Final[Json] = {
     "oneOf": [{"required": ["workflow"]}, {"required": ["workflow_id"]}],

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.views import ExecutionView
+from node.coordinator.engine import ExecutionView
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ExecutionWithInputs(Struct, frozen=True, array_like=True):

@@ -26,12 +26,12 @@ from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.read_context import RegionalRequest, current_regional_request
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.views import ExecutionView, StartOptions, StartRequest
+from node.coordinator.engine import ExecutionView, StartOptions, StartRequest
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
-from node.feature_levels import LEVEL_0_23
 from node.language.request_times import parse_absolute_time
 from node.language.v2.steps.tags import tag_name_chars_max, tag_value_chars_max, tags_max
+from node.schema.feature_levels import LEVEL_0_23
 from node.telemetry.trace_ids import current_trace
 from node.values.classified_inputs import classes_in
 from node.values.policy_keys import KEY_CHARS_MAX

@@ -38,13 +38,7 @@ from node.api.shared.queries import (
     RegisterWorkflowMutation,
 )
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import (
-    INLINE_SUFFIX,
-    TERMINAL,
-    ExecutionView,
-    StartRequest,
-    WorkflowView,
-)
+from node.coordinator.engine import INLINE_SUFFIX, TERMINAL, ExecutionView, StartRequest, WorkflowView
 from node.errors import AgreementNeeded, NotFound, RequestInvalid, ThaiyyalError, TooLarge
 from node.features.executions.original_api.clients import (
     ClientConfigInvalid,

@@ -9,7 +9,7 @@ from node.errors import Conflict
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ListHttpClients(Query[dict[str, Plain]], frozen=True):

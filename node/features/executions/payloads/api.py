@@ -32,16 +32,16 @@ from node.api.shared.payload_transfers import (
 )
 from node.api.signatures import Response
 from node.api.tenant_follower import Pursuit
+from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
-from node.caller import masked_reads
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.spool_file import SpoolFile
 from node.cluster.payloads.value_crypto import callers_tenant
-from node.coordinator.interface.resources import PayloadView
+from node.coordinator.state.resources.payloads import PayloadView
 from node.errors import Forbidden, NotFound, Problem, WrongPartition
 from node.features.executions.payloads.convert import convert
-from node.json_fields import Doc, Schema, Timestamp
 from node.language import codec
+from node.schema.json_fields import Doc, Schema, Timestamp
 from node.values.classified_format import may_contain_classified
 from node.values.credentials import CREDENTIAL_MASK, ENCODED_MASK, may_name_credentials
 from node.values.encrypted_format import from_store

@@ -18,7 +18,7 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.partitions import query_partitions
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import usage_object
+from node.coordinator.engine import usage_object
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics, GetUsage
 from node.features.executions.statistics.summary import (
     ExecutionStatistics,
@@ -26,7 +26,7 @@ from node.features.executions.statistics.summary import (
     UsageLine,
     merge_usage_reports,
 )
-from node.json_fields import (
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,

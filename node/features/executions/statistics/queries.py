@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.authorization.tenants import may_see, visible_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Execution
-from node.coordinator.interface.views import is_test_run
+from node.coordinator.engine import is_test_run
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.state.executions.execution import Execution
 from node.features.executions.statistics.summary import (
     ExecutionStatistics,
     ExecutionTiming,
@@ -20,11 +21,10 @@ from node.features.executions.statistics.summary import (
     build_usage_report,
     compute_statistics,
 )
-from node.tenants import may_see, visible_tenant
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _EXECUTIONS_MAX: Final = 20_000
 """The most live executions, and the most ended ones, that statistics read (about 60 ms of the history thread)."""

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.usage import DAY_S, UsageKey, UsageRow, sum_usages
-from node.execution_duration import duration_s
-from node.json_fields import After, Count, Doc, Seconds, Timestamp, schema_name
+from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow, sum_usages
+from node.coordinator.state.executions.duration import duration_s
 from node.language.messages import USAGE_AMOUNT_MAX, Usage
+from node.schema.json_fields import After, Count, Doc, Seconds, Timestamp, schema_name
 
 if TYPE_CHECKING:
     from node.features.executions.statistics.queries import GetUsage

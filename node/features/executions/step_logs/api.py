@@ -18,15 +18,15 @@ from node.api.responses.replies import AnyReply
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.queries import GetHistory
+from node.authorization.caller import masked_reads
 from node.authorization.permissions import Permission
-from node.caller import masked_reads
-from node.coordinator.interface.views import TERMINAL, ExecutionView
+from node.coordinator.engine import TERMINAL, ExecutionView
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.executions.step_logs import gaps
 from node.features.executions.step_logs.background import StepLogService, merge_lines
 from node.features.executions.step_logs.lines import StepLine
 from node.features.executions.step_logs.render import LogLineView, Logs, MissingLogs
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 TAG: Final = "executions"
 

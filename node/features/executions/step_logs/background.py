@@ -25,11 +25,10 @@ from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.partitions.calls import PartitionCalls
 from node.cluster.rpc.wire import decoded
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import HistoryReader
-from node.coordinator.interface.tables import LEVEL
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.store.history import HistoryReader
 from node.errors import NotLeader, StorageFull, ThaiyyalError, Unavailable
-from node.feature_levels import LEVEL_0_23
 from node.features.executions.step_logs.backup import (
     COVERAGE,
     LINES,
@@ -61,6 +60,7 @@ from node.features.executions.step_logs.render import LogLineView
 from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
 from node.peers.rpc import PeerRpc
+from node.schema.feature_levels import LEVEL_0_23
 from node.worker.messages import LogLine
 
 log = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, Literal
 
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
 from node.features.executions.step_logs.lines import GatheredStepLogs, StepLogCoverage
 
 Reason = Literal[

@@ -9,8 +9,8 @@ from typing import Any, Final
 import msgspec
 
 from node.cluster.partitions.calls import PartitionCalls
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import tenant_history
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store import tenant_history
 from node.features.executions.step_logs.backup import COVERAGE, LINES
 from node.features.executions.step_logs.gaps import coverage_for
 from node.features.executions.step_logs.lines import RECEIVE, REFUSALS_SUFFIX, MovedStepLogs

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.coordinator.interface.leader import Coordinator
-from node.tenants import key_of
+from node.authorization.tenants import key_of
+from node.coordinator.coordinator import Coordinator
 
 
 async def retention_exempt_among(coordinator: Coordinator, ids: Sequence[str]) -> set[str]:

@@ -22,7 +22,8 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.interface.sqlite import empty_wal, naming_damage, open_database, rebuild
+from node.coordinator.state.store.sqlite import naming_damage, open_database
+from node.coordinator.state.store.vacuum import empty_wal, rebuild
 from node.features.executions.step_logs.lines import (
     REFUSALS_SUFFIX,
     MovedStepLogs,

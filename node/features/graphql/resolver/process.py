@@ -47,7 +47,7 @@ from node.features.graphql.resolver.messages import (
 )
 from node.features.graphql.resolver.plan import DocumentCache
 from node.features.graphql.resolver.schema import schema_of
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
     read_frame,
 )

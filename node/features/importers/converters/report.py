@@ -6,8 +6,8 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct, field
 
-from node.json_fields import Doc
 from node.language.errors import WorkflowError
+from node.schema.json_fields import Doc
 
 Verdict = Literal["same", "different", "not_carried_over"]
 Tree = dict[str, Any]

@@ -21,7 +21,7 @@ from node.api.responses.replies import as_json
 from node.api.router import Route
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission
-from node.coordinator.interface.resources import StoredConnection
+from node.coordinator.state.resources.connections import StoredConnection
 from node.errors import Conflict, Forbidden, LoginTooOld, NotFound, Problem, RequestInvalid
 from node.features.integrations.connections import edits
 from node.features.integrations.connections.background import ConnectionService
@@ -42,8 +42,8 @@ from node.features.integrations.connections.queries import (
 )
 from node.features.integrations.connections.state import allowed_max, missing_connection_message
 from node.features.integrations.connections.validation import validation_error
-from node.json_fields import Doc, Envelope, Timestamp, from_fields, schema_name
-from node.pages import Page
+from node.schema.json_fields import Doc, Envelope, Timestamp, from_fields, schema_name
+from node.schema.pages import Page
 
 TAG: Final = "connections"
 TAG_ABOUT: Final = "Connections from steps and triggers to databases, queues and services"

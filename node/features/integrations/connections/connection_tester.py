@@ -8,11 +8,10 @@ from typing import Annotated, Final
 
 from msgspec import Struct, msgpack
 
-from node import clocks
 from node.authorization.step_evaluator import StepPrincipal
 from node.cluster.background import NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
-from node.coordinator.interface.resources import HTTP, StoredConnection
+from node.coordinator.state.resources.connections import HTTP, StoredConnection
 from node.errors import Overloaded, ThaiyyalError
 from node.features.integrations.connections.http_requests import check_http_connection
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker
@@ -22,7 +21,8 @@ from node.features.integrations.connections.provider import (
     redact_error,
     redact_text,
 )
-from node.json_fields import After, Count, NullIfEmpty
+from node.schema.json_fields import After, Count, NullIfEmpty
+from node.system import clocks
 from node.worker.broker.access_broker import StepRefused, refusal_text
 from node.worker.hosts.interfaces import HostFailed
 from node.worker.hosts.manager import CONNECTION_TEST_STEP

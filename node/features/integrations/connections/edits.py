@@ -12,9 +12,8 @@ from node.api.call import Call
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.step_validation import CONNECTION_NAME
-from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in
 from node.errors import Conflict, Problem
-from node.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_23, UNANNOUNCED_LEVEL
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.validation import (
     EditedConnection,
@@ -24,6 +23,7 @@ from node.features.integrations.connections.validation import (
     validation_error,
 )
 from node.language.packages.descriptions import ConnectionTypeDescription, PackageDescription
+from node.schema.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_23, UNANNOUNCED_LEVEL
 
 
 class ConnectionTypeInfo(NamedTuple):

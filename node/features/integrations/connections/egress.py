@@ -14,9 +14,9 @@ from collections.abc import Iterable
 from typing import Final
 from urllib.parse import urlsplit
 
+from node.authorization.caller import DEFAULT_TENANT
 from node.authorization.hosts import HostInvalid, format_endpoint, normalize_endpoint, split_endpoint
 from node.authorization.step_validation import normalize_folder
-from node.caller import DEFAULT_TENANT
 from node.language.steps.base import Settings
 from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host, with_node_option
 from node.worker.connections import resolver

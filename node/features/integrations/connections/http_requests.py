@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.authorization.hosts import format_endpoint
-from node.coordinator.interface.resources import HTTP
+from node.coordinator.state.resources.connections import HTTP
 from node.errors import RequestInvalid
 from node.features.integrations.connections import http_type
 from node.features.integrations.connections.egress import allow_command_hint

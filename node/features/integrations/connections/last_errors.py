@@ -14,7 +14,7 @@ from msgspec import Struct, msgpack
 from node.cluster.background import NodeContext
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import ThaiyyalError
-from node.json_fields import Internal, NullIfEmpty, Timestamp
+from node.schema.json_fields import Internal, NullIfEmpty, Timestamp
 
 REPORT: Final = "connections.tell"
 ERRORS: Final = "connections.errors"

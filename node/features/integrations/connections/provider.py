@@ -13,7 +13,8 @@ from msgspec import json
 
 from node.cluster.background import NodeContext
 from node.cluster.vault_manager import KeyMissing
-from node.coordinator.interface.resources import StoredConnection, VaultRow, connection_in
+from node.coordinator.state.resources.connections import StoredConnection, connection_in
+from node.coordinator.state.resources.vault import VaultRow
 from node.features.integrations.connections.egress import ConnectionEgressPolicy, DestinationNotAllowed
 from node.features.integrations.connections.last_errors import ConnectionErrorTracker, LastConnectionError
 from node.features.integrations.connections.state import kept_connections_max, missing_connection_message

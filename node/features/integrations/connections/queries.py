@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct, json
 
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.resources import HTTP, StoredConnection, connection_in, types_in
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in, types_in
 from node.errors import NotFound, RequestInvalid
 from node.features.integrations.connections import state
-from node.json_fields import Count
+from node.schema.json_fields import Count
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 users_named_max: Final = 100
 """The limit on workflows, and on schedules, listed as users of one connection. The rest are only counted."""

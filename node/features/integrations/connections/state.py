@@ -9,10 +9,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import StoredConnection, VaultRow, connection_in
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, encode, report_deletion
-from node.feature_levels import CONNECTIONS_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.references import report_deletion
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.connections import StoredConnection, connection_in
+from node.coordinator.state.resources.vault import VaultRow
+from node.coordinator.state.tables import encode
+from node.schema.feature_levels import CONNECTIONS_LEVEL
 
 kept_connections_max: Final = 10_000
 """The limit on connections across all tenants."""

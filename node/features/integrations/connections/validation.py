@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec import json
 
 from node.authorization.step_schema import walk_policy_json
-from node.coordinator.interface.resources import HTTP, StoredConnection, secret_reference
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, secret_reference
 from node.errors import Problem, RequestInvalid
 from node.features.integrations.connections import http_type
 from node.language.packages.descriptions import Schema

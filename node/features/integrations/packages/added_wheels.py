@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.coordinator.interface.resources import StoredPackage, Wheel
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.errors import Conflict, StorageFull
 
 if TYPE_CHECKING:

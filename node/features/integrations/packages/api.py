@@ -25,8 +25,7 @@ from node.authorization.permissions import Permission, permits
 from node.cluster.package_cache import package_not_found
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.payloads.sources import FileSource
-from node.coordinator.interface.audit import CLUSTER
-from node.disk import sha256_of
+from node.coordinator.state.audit.audit_records import CLUSTER
 from node.errors import Conflict, NotFound, TooLarge
 from node.features.integrations.packages.background import PackageService
 from node.features.integrations.packages.deploy_scope import DeployScope
@@ -46,8 +45,9 @@ from node.features.integrations.packages.responses import (
     UploadedWheel,
 )
 from node.features.integrations.packages.state import packages_max, wheel_bytes_max, wheels_max
-from node.json_fields import Doc, from_fields
-from node.pages import Page
+from node.schema.json_fields import Doc, from_fields
+from node.schema.pages import Page
+from node.system.disk import sha256_of
 
 TAG: Final = "packages"
 TAG_ABOUT: Final = "Integration packages: wheels with steps, connection types and triggers"

@@ -10,15 +10,16 @@ from typing import Final
 import msgspec
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.tables import encode, level_not_reached_error
+from node.coordinator.state.feature_levels import level_not_reached_error
+from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
-from node.feature_levels import PACKAGES_LEVEL
 from node.features.integrations.packages.distribution import FOLLOW, PackageDistributor
 from node.features.integrations.packages.environments import PackageEnvironments
 from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
 from node.features.integrations.packages.removal import RELEASE, serve_release
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.schema.feature_levels import PACKAGES_LEVEL
 
 MACHINE: Final = "packages.machine"
 MACHINES: Final = "packages.machines"

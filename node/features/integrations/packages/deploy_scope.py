@@ -9,10 +9,10 @@ from node.api.shared.partitions import query_partitions
 from node.authorization.evaluator import CLUSTER
 from node.authorization.permissions import Permission, permits
 from node.errors import Forbidden
-from node.feature_levels import LEVEL_0_24
 from node.features.integrations.packages.queries import GetTenantsUsing
 from node.language.packages.descriptions import PackageDescription, deploy_command, shared_names
 from node.language.packages.pins import BUNDLED_INTEGRATIONS
+from node.schema.feature_levels import LEVEL_0_24
 
 
 @dataclass(frozen=True, slots=True)

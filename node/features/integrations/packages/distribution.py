@@ -12,11 +12,11 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.scheduling import UNPACKING, Worker
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.scheduling.worker_selection import UNPACKING, Worker
 from node.errors import ThaiyyalError
+from node.identity.sites import site_of
 from node.peers import PeerRpc
-from node.sites import site_of
 
 FOLLOW: Final = "packages.follow"
 

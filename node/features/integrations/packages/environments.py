@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from node.cluster.package_cache import PackageCache
-from node.coordinator.interface.resources import StoredPackage, Wheel
-from node.coordinator.interface.scheduling import UNPACKING
+from node.coordinator.leader.scheduling.worker_selection import UNPACKING
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.errors import ThaiyyalError
 from node.features.integrations.packages.folders import PackageFolders, PackageNotUnpacked
 from node.features.integrations.packages.machines import own_machine

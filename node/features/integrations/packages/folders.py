@@ -22,10 +22,10 @@ from pathlib import Path
 from typing import Final
 
 from node.cluster.payloads.service import PayloadService
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.resources import Wheel
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.resources.packages import Wheel
 from node.errors import StorageFull, ThaiyyalError, Unavailable
-from node.helper_process import (
+from node.supervision.helper_process import (
     module_command,
     run_to_exit,
 )

@@ -14,11 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import StoredPackage, Wheel
-from node.coordinator.interface.scheduling import is_python
-from node.coordinator.interface.tables import encode
+from node.coordinator.leader.scheduling.sandbox_rules import is_python
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
-from node.feature_levels import LEVEL_0_23
 from node.features.integrations.packages.added_wheels import new_wheels
 from node.features.integrations.packages.deploy_scope import DeployScope
 from node.features.integrations.packages.folders import PackageNotUnpacked
@@ -35,6 +34,7 @@ from node.features.integrations.packages.wheel_files import (
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
 from node.language.catalogue.custom_steps import GROUP
 from node.language.packages.descriptions import PackageDescription, has_private_steps
+from node.schema.feature_levels import LEVEL_0_23
 from node.worker.hosts.interfaces import HostFailed
 
 if TYPE_CHECKING:

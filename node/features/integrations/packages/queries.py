@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from msgspec import Struct
 
+from node.authorization.caller import current_caller
 from node.authorization.permissions import Permission, permits
-from node.caller import current_caller
+from node.authorization.tenants import name_of
 from node.cluster.package_cache import package_not_found
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.resources import StoredPackage
-from node.coordinator.interface.scheduling import NOT_REPORTED, UNPACKING
-from node.coordinator.interface.state import decode_control
-from node.coordinator.interface.tables import encode
+from node.coordinator.leader.scheduling.worker_selection import NOT_REPORTED, UNPACKING
+from node.coordinator.state.resources.packages import StoredPackage
+from node.coordinator.state.state import decode_control
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound
 from node.features.integrations.packages import state
 from node.features.integrations.packages.state import (
@@ -27,11 +28,10 @@ from node.features.integrations.packages.state import (
     tenant_suffix,
     versions_with,
 )
-from node.sites import site_of
-from node.tenants import name_of
+from node.identity.sites import site_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _DEPENDENTS_MAX: Final = 100
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.wire import decoded
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader
 from node.features.integrations.packages.queries import drop_versions
 from node.features.integrations.packages.state import describe_dependents

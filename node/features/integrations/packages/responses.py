@@ -13,12 +13,21 @@ from msgspec.structs import replace
 
 from node.api.openapi.schema import Json
 from node.api.shared.partitions import UnavailablePartitions
+from node.authorization.caller import Caller
 from node.authorization.permissions import Permission, permits
-from node.caller import Caller
-from node.coordinator.interface.resources import KINDS, PackageCatalog, StoredPackage, Wheel
+from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage, Wheel
 from node.features.integrations.packages.queries import PackageDependents, PackageNodeStatus
-from node.json_fields import Count, Doc, Envelope, Flattened, JsonName, Timestamp, from_fields, schema_name
-from node.pages import Page
+from node.schema.json_fields import (
+    Count,
+    Doc,
+    Envelope,
+    Flattened,
+    JsonName,
+    Timestamp,
+    from_fields,
+    schema_name,
+)
+from node.schema.pages import Page
 
 
 @schema_name("Wheel")

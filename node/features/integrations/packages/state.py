@@ -11,21 +11,19 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
-from node.coordinator.interface.audit import CLUSTER
-from node.coordinator.interface.extensions import ValueProtection
-from node.coordinator.interface.resources import (
-    KINDS,
-    PackageCatalog,
-    StoredPackage,
-    StoredWorkflow,
-    types_in,
-)
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal
-from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.authorization.caller import DEFAULT_TENANT
+from node.authorization.tenants import name_of
+from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.connections import types_in
+from node.coordinator.state.resources.packages import KINDS, PackageCatalog, StoredPackage
+from node.coordinator.state.resources.workflows import StoredWorkflow
+from node.coordinator.state.state import State
 from node.language.packages.descriptions import shared_names
-from node.tenants import name_of
+from node.schema.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 
 packages_max: Final = 1000
 """The limit on packages in a cluster, counting each version separately."""

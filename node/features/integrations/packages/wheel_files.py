@@ -15,7 +15,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name, parse_wheel_filename
 from packaging.version import Version
 
-from node.coordinator.interface.resources import Wheel
+from node.coordinator.state.resources.packages import Wheel
 from node.errors import RequestInvalid
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
 

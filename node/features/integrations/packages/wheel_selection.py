@@ -15,7 +15,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from node.coordinator.interface.resources import Wheel
+from node.coordinator.state.resources.packages import Wheel
 from node.errors import ThaiyyalError
 from node.features.integrations.packages.machines import MachineKind
 

@@ -16,7 +16,7 @@ from node.errors import NotFound
 from node.features.integrations.packages.api import package_details
 from node.features.integrations.packages.responses import PackageResponse
 from node.features.integrations.sources import bundled
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 
 TAG: Final = "packages"
 

@@ -11,7 +11,6 @@ from typing import Final
 from node.api.call import Call
 from node.api.responses.problems import ApiError
 from node.cluster.partitions.directory import DEFAULT_PARTITION
-from node.daemon_threads import run_in_daemon_thread
 from node.errors import StorageFull
 from node.features.integrations.packages.api import PackageBody, WheelSent, store_wheel
 from node.features.integrations.packages.background import PackageService
@@ -19,6 +18,7 @@ from node.features.integrations.packages.installation import install_package
 from node.features.integrations.sources.errors import WheelsUnavailable
 from node.features.integrations.sources.package_index import PackageIndex
 from node.features.integrations.sources.package_wheels import WheelCollector
+from node.system.daemon_threads import run_in_daemon_thread
 
 _INDEX_ADVICE: Final = "Check that the node can reach a package index, or upload the wheels instead."
 _FOLDER_ADVICE: Final = "Ask the maintainer of the wheels to fix them, or upload others instead."

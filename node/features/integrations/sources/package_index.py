@@ -21,7 +21,6 @@ from urllib.parse import unquote, urlsplit
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
-from node.disk import sha256_of
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.state import wheel_bytes_max
 from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
@@ -29,6 +28,7 @@ from node.features.integrations.sources.errors import WheelsUnavailable
 from node.features.integrations.sources.index_settings import uv_configured_indexes
 from node.features.integrations.sources.repacking import RequirementRule, repack
 from node.features.integrations.sources.uv_command import UvCommand, toml_text
+from node.system.disk import sha256_of
 from thaiyyal._tls import client_context
 
 _GLIBCS: Final = (17, 28, *range(31, 41))  # The glibc minor versions that uv supports.

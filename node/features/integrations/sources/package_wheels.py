@@ -14,8 +14,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from node.coordinator.interface.resources import Wheel
-from node.disk import sha256_of
+from node.coordinator.state.resources.packages import Wheel
 from node.features.integrations.packages.machines import MachineKind
 from node.features.integrations.packages.wheel_files import InspectedWheel, find_package_wheel, read_wheel
 from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
@@ -23,6 +22,7 @@ from node.features.integrations.sources.bundled_wheels import build_bundled_whee
 from node.features.integrations.sources.errors import SourceUnusable, WheelResolutionError, WheelsUnavailable
 from node.features.integrations.sources.package_index import LockedWheel, PackageIndex, read_lock
 from node.language.loading.source import SourceInvalid, decode_text
+from node.system.disk import sha256_of
 
 _FIRST_PARTY_PREFIX: Final = "thaiyyal-"
 """The project's packages are not on any public index, so a public package with this prefix is untrusted."""

@@ -7,18 +7,20 @@ from typing import ClassVar, Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
-from node.coordinator.interface.leader import DurationStats
-from node.coordinator.interface.statistics import (
-    AttemptSample,
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.coordinator.leader.reads.duration_cache import DurationStats
+from node.coordinator.prediction.run_sample import (
     FinishedRun,
-    StepStatistics,
     TimedStepVisit,
-    attempts_max,
-    compute_step_statistics,
     runs_min,
     runs_read_max,
     sample_runs,
+)
+from node.coordinator.prediction.step_stats import (
+    AttemptSample,
+    StepStatistics,
+    attempts_max,
+    compute_step_statistics,
 )
 
 usual_rows_max: Final = 1_000_000

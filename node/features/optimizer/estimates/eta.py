@@ -11,26 +11,29 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.interface.executions import EntryKind, Program, business_key_of
-from node.coordinator.interface.leader import DurationDetail, DurationStats, input_size_of
-from node.coordinator.interface.leader_extensions import FETCH_AGE_MIN_S, EtaRange, EtaSource
-from node.coordinator.interface.state import (
+from node.coordinator.leader.reads.duration_cache import DurationDetail, DurationStats, input_size_of
+from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S, EtaRange, EtaSource
+from node.coordinator.prediction.run_sample import runs_min
+from node.coordinator.prediction.step_stats import DurationQuantiles
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
     Gate,
-    ReadyAttempt,
     Scope,
     SegmentPhase,
     Stage,
-    State,
-    scopes_of,
 )
-from node.coordinator.interface.statistics import DurationQuantiles, runs_min
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.key_index import business_key_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.optimizer.estimates.remaining_time import OpenStep, open_steps_max, time_left
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Leader
+    from node.coordinator.leader.leader import Leader
 
 log = logging.getLogger(__name__)
 

@@ -19,14 +19,9 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from node.coordinator.interface.statistics import (
-    PackedVisit,
-    RunSample,
-    effective_sample_size,
-    quantiles,
-    runs_min,
-    size_class,
-)
+from node.coordinator.prediction.quantiles import effective_sample_size, quantiles
+from node.coordinator.prediction.run_sample import PackedVisit, RunSample, runs_min
+from node.coordinator.prediction.step_stats import size_class
 from node.features.optimizer.estimates.loop_pace import PastLoop, items_needed_for_pace, remaining_by_pace
 
 similar_runs_min: Final = 9

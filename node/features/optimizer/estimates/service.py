@@ -10,19 +10,20 @@ from typing import Any, Final, NamedTuple, Self
 
 import msgspec
 
-from node.analytics_query import CATCHING_UP, AnalyticsResult, TenantScope
 from node.api.shared.analytics import AnalyticsQueryService
+from node.api.shared.analytics_query import CATCHING_UP, AnalyticsResult, TenantScope
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.leader import (
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.reads.duration_cache import (
     CachedDurations,
-    Coordinator,
     DurationDetail,
     DurationKey,
     DurationStats,
 )
-from node.coordinator.interface.statistics import attempts_min, runs_min, runs_read_max
-from node.coordinator.interface.usage import DAY_S, UsageKey, UsageRow
+from node.coordinator.prediction.run_sample import runs_min, runs_read_max
+from node.coordinator.prediction.step_stats import attempts_min
+from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow
+from node.coordinator.state.executions.program import Program
 from node.errors import ThaiyyalError
 from node.features.optimizer.estimates.analytics_queries import (
     DurationsRequest,

@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
 from node.features.optimizer.experiments.evaluation import QUANTILES, compare_samples
 from node.features.optimizer.rows import ExperimentMeasurement
 

@@ -5,20 +5,20 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from node.caller import NODE_SUBJECT, Caller
-from node.coordinator.interface.access import AGREED, WAITING
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.usage import DAY_S
+from node.authorization.caller import NODE_SUBJECT, Caller
+from node.authorization.tenants import name_of
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.auth.change_requests import AGREED, WAITING
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.tables import encode
 from node.features.optimizer import lifecycle
 from node.features.optimizer.experiments.delegation import check_auto_mode
 from node.features.optimizer.experiments.planning import DEFAULT_TERMS, budget_objection, estimate_duration_s
 from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, Experiment, Suggestion, tried_at_once_max
 from node.features.optimizer.state import SetAutoMode, StartExperiment, suggestions_row, track_record_of
-from node.tenants import name_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

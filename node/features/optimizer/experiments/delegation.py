@@ -7,16 +7,17 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from node.authorization.caller import RECOVERY, Caller
 from node.authorization.permissions import Permission
-from node.caller import RECOVERY, Caller
-from node.coordinator.interface.authorization import is_barred, raise_denied, workflow_of
+from node.authorization.tenants import name_of
+from node.coordinator.leader.security.authorization_context import is_barred, raise_denied
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import Forbidden
 from node.features.optimizer.rows import AutoMode
 from node.features.optimizer.state import why_not_automatic
-from node.tenants import name_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 absent_s_max: Final = 30 * 86_400.0
 """The longest that auto mode and queued rounds act for a login whose end the cluster cannot detect.

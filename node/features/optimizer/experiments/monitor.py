@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.analytics_query import BEHIND, CATCHING_UP, TenantScope
-from node.caller import NODE_SUBJECT, Caller, acting_as
-from node.coordinator.interface.resources import SHARE_SCALE, CanaryRelease
-from node.coordinator.interface.tables import encode
+from node.api.shared.analytics_query import BEHIND, CATCHING_UP, TenantScope
+from node.authorization.caller import NODE_SUBJECT, Caller, acting_as
+from node.authorization.tenants import name_of
+from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, ThaiyyalError
 from node.features.optimizer import rows
 from node.features.optimizer.experiments import evaluation, round_outcomes
@@ -33,11 +34,10 @@ from node.features.optimizer.state import (
 from node.features.optimizer.suggestion import HISTORY_DAYS
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.verdict_proposal import verdict_to_propose
-from node.tenants import name_of
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log: Final = logging.getLogger(__name__)
 

@@ -6,14 +6,14 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.coordinator.interface.resources import SHARE_SCALE, ReleaseTerms
-from node.coordinator.interface.state import State
+from node.authorization.tenants import name_of
+from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
+from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
 from node.features.cost.budgets.table import BUDGETS, applicable_budget_keys, budget_id
 from node.features.optimizer.experiments.evaluation import SAMPLE_SIZE_MIN, required_executions
 from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, Suggestion
 from node.features.optimizer.suggestion import HISTORY_DAYS
-from node.tenants import name_of
 
 DEFAULT_TERMS: Final = ReleaseTerms((500, 2500, SHARE_SCALE), 900.0, 30)
 """The release settings for auto mode, and for requests that give none."""

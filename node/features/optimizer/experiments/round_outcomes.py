@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.resources import SHARE_SCALE, LabelHistoryEntry, StoredWorkflow
+from node.coordinator.state.resources.releases import SHARE_SCALE
+from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow
 from node.features.optimizer import rows
 from node.features.optimizer.experiments.analytics_queries import CanaryPeriod
 from node.features.optimizer.rows import Experiment, SuggestionResult

@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.registry import find_registered
-from node.coordinator.interface.resources import OutcomeTally
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.views import RegistrationOptions
+from node.authorization.tenants import name_of
+from node.coordinator.engine import RegistrationOptions
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.resources.releases import OutcomeTally
+from node.coordinator.state.tables import encode
 from node.errors import Conflict
 from node.features.optimizer.lifecycle import TEXT_CHARS
 from node.features.optimizer.rows import Experiment, Suggestion, WorkflowSuggestions
 from node.features.optimizer.state import StartExperiment, StartExperimentRound, suggestions_row
 from node.features.workflows.releases.label_moves import LabelMove, LabelMoveRequest
-from node.tenants import name_of
 from thaiyyal.api.workflows.names import LIVE
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 def suggestions_in(row: WorkflowSuggestions, numbers: Sequence[int]) -> list[Suggestion]:

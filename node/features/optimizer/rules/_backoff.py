@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import retry_delay_s
-from node.coordinator.interface.statistics import Z_90, wilson
+from node.coordinator.prediction.proportions import Z_90, wilson
+from node.coordinator.run.retries.failures import retry_delay_s
 from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.patches import set_field
 from node.features.optimizer.rules._gains import (

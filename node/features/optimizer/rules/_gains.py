@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.statistics import Z_90
+from node.coordinator.prediction.proportions import Z_90
 from node.features.optimizer.rules.rule import RuleContext, sql_literal
 from node.features.optimizer.suggestion import OptimizerMetric, PredictedImprovement
 

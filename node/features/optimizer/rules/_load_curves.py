@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.statistics import Z_90, interpolate, wilson
+from node.coordinator.prediction.proportions import Z_90, wilson
+from node.coordinator.prediction.quantiles import interpolate
 from node.features.optimizer.rules.rule import RuleContext, RuleQueryResult, sql_list
 
 calls_read_max: Final = 100_000

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.statistics import Z_90
+from node.coordinator.prediction.proportions import Z_90
 from node.features.optimizer.rules._gains import format_percent, format_reduction
 from node.features.optimizer.rules._graph import DependencyGraph
 from node.features.optimizer.rules.rule import RuleContext, RuleQueryResult, sql_list, sql_literal

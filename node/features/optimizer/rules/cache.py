@@ -15,7 +15,7 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from node.coordinator.interface.statistics import Z_90, wilson
+from node.coordinator.prediction.proportions import Z_90, wilson
 from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.rules._gains import format_number, format_percent
 from node.features.optimizer.rules._graph import DependencyGraph, as_expression, new_step, steps_reshaped_max

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from node.coordinator.interface.runtime import Settings
+from node.coordinator.settings import Settings
 from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.patches import set_field
 from node.features.optimizer.rules._gains import (

@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from node.coordinator.interface.statistics import Z_90
+from node.coordinator.prediction.proportions import Z_90
 from node.features.optimizer.node_offers import NodeOffer
 from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.rules._gains import (

@@ -26,7 +26,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.features.optimizer import safety
 from node.features.optimizer.outline import OutlineStep, WorkflowOutline
 from node.features.optimizer.patches import edited_steps

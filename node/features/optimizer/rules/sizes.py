@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.statistics import Z_90, wilson
+from node.coordinator.prediction.proportions import Z_90, wilson
 from node.features.cost.right_sizing.advice import (
     SHARED_BYTES,
     StepResourceRequest,

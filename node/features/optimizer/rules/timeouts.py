@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator
 from typing import Any, Final
 
-from node.coordinator.interface.statistics import Z_90, wilson
+from node.coordinator.prediction.proportions import Z_90, wilson
 from node.features.optimizer.effective_timeout import EffectiveTimeout, effective_timeout
 from node.features.optimizer.outline import OutlineStep
 from node.features.optimizer.patches import set_field

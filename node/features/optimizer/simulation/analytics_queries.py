@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from node.analytics_query import AnalyticsQuery, AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsQuery, AnalyticsTables
 from node.features.optimizer.simulation.background_work import (
     BackgroundWork,
     ReplaySelection,

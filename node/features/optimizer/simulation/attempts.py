@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import may_retry, retry_delay_s
+from node.coordinator.run.retries.failures import may_retry, retry_delay_s
 from node.features.optimizer.simulation.recording import (
     AttemptRecording,
     ExecutionRecording,

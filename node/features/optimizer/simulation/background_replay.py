@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.scheduling import LaneClaim
+from node.coordinator.leader.scheduling.lanes import LaneClaim
+from node.coordinator.state.executions.program import Program
 from node.features.optimizer.simulation.background_work import BackgroundWork, CompetingExecution
 from node.features.optimizer.simulation.cluster import SimulatedTask, VirtualCluster, stub_execution
 from node.features.optimizer.simulation.workers import RecordedWorkers, WorkerProfile

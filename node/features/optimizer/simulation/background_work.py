@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.features.optimizer.simulation.messages import attempts_beside_max
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY

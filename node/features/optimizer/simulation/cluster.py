@@ -10,10 +10,15 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from node.coordinator.interface.executions import UNKNOWN_COST_S, Program
-from node.coordinator.interface.runtime import Settings
-from node.coordinator.interface.scheduling import Labels, LaneClaim, PrefetchWindow, Scheduler, Worker, key_of
-from node.coordinator.interface.state import Attempt, AttemptKey, Execution, LoopBody, ReadyAttempt
+from node.coordinator.leader.scheduling.lanes import Labels, LaneClaim
+from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
+from node.coordinator.leader.scheduling.ready_attempts import key_of
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.settings import Settings
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.execution import Attempt, AttemptKey, Execution, LoopBody
+from node.coordinator.state.executions.program import UNKNOWN_COST_S, Program
 from node.features.optimizer.simulation.runners import SimulatedRunner, SimulatedRunnerPool
 from node.features.optimizer.simulation.service_load import LatencyCurve, ServiceCall
 from node.features.optimizer.simulation.workers import WorkerProfile

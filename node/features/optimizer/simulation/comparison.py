@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.errors import RequestInvalid
 from node.features.optimizer.outline import WorkflowOutline
 from node.features.optimizer.simulation import caveats

@@ -7,8 +7,8 @@ from typing import Annotated, Final, Literal
 from msgspec import Struct
 
 from node.errors import RequestInvalid
-from node.json_fields import Doc, Seconds, schema_name
-from node.resource_offer import ResourceOffer
+from node.schema.json_fields import Doc, Seconds, schema_name
+from node.schema.resource_offer import ResourceOffer
 
 BASELINE_ERROR_MAX: Final = 0.15
 """The largest allowed relative difference between the baseline replay's p95 and the recorded p95."""

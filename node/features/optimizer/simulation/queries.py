@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
+from node.authorization.tenants import own_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.registry import find_registered
+from node.coordinator.leader.versions.registry import find_registered
 from node.features.optimizer.simulation.messages import SimulationMember
-from node.tenants import own_tenant
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
-    from node.coordinator.interface.state import State
+    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.state.state import State
 
 
 class SimulationInputs(Struct, frozen=True):

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.features.optimizer.simulation.background_work import ReplaySelection, replayed_executions_sql
 from node.features.optimizer.simulation.concurrency_timeline import ConcurrencyTimeline
 from node.features.optimizer.simulation.workflow_model import WorkflowModel

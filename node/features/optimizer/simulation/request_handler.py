@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from node.analytics_query import NOT_SIMULATED, AnalyticsResult, DataGap, TenantScope
 from node.api.call import Call
 from node.api.shared.analytics import AnalyticsQueryService, query_analytics
-from node.caller import acting_as
+from node.api.shared.analytics_query import NOT_SIMULATED, AnalyticsResult, DataGap, TenantScope
+from node.authorization.caller import acting_as
 from node.features.optimizer.simulation.analytics_queries import (
     ReadBackgroundWork,
     SimulateScenario,

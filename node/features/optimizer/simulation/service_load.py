@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from node.analytics_query import AnalyticsTables
+from node.api.shared.analytics_query import AnalyticsTables
 from node.features.optimizer.simulation.concurrency_timeline import ConcurrencyTimeline
 from node.features.optimizer.simulation.recording import AttemptRecording, WorkloadRecording
 from node.features.optimizer.simulation.workflow_model import WorkflowModel

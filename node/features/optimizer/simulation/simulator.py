@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from node.coordinator.interface.executions import Program
+from node.coordinator.state.executions.program import Program
 from node.features.optimizer.simulation.attempts import AttemptSampler
 from node.features.optimizer.simulation.background_replay import BackgroundReplay
 from node.features.optimizer.simulation.cluster import SimulatedService, SimulatedTask, SimulationTooLarge

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from node.coordinator.interface.scheduling import Labels
+from node.coordinator.leader.scheduling.lanes import Labels
 from node.features.optimizer.simulation.background_work import TASK_DURATION_S_MIN, BackgroundWork
 from node.features.optimizer.simulation.concurrency_timeline import ConcurrencyTimeline
 from node.features.optimizer.simulation.messages import SimulationMember, WhatIfScenario, paper_workers_max
@@ -22,7 +22,7 @@ from node.features.optimizer.simulation.recording import UNKNOWN, AttemptRecordi
 from node.features.optimizer.simulation.workflow_model import WorkflowModel
 from node.language.messages import ResourceSize
 from node.language.policies.resources import CPU, MEMORY, amounts_of
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 
 ROUND_TRIP_S_MAX: Final = 0.25
 """The longest wait with a free slot that counts as a round trip.

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from node.coordinator.interface.executions import Program, RateRule, SlotRule
-from node.coordinator.interface.scheduling import Labels, LaneClaim, labels_of
+from node.coordinator.leader.scheduling.lanes import Labels, LaneClaim, labels_of
+from node.coordinator.state.executions.program import Program, RateRule, SlotRule
 from node.features.optimizer.outline import OutlineStep, WorkflowOutline
 from node.language.durations import duration_s
 from node.language.steps.base import Settings

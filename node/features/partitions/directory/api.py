@@ -17,14 +17,14 @@ from node.authorization.permissions import Permission
 from node.cluster.partitions.calls import CLOSE_AUDIT_LOG
 from node.cluster.partitions.directory import DEFAULT, Partition, Survival
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.feature_levels import LEVEL_0_23
 from node.features.partitions.directory.queries import (
     CreatePartitionMutation,
     DeletePartitionMutation,
 )
 from node.features.partitions.directory.responses import PartitionView, view_of
 from node.features.partitions.placement.health import fetch_health
-from node.json_fields import Doc, Envelope
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Doc, Envelope
 
 TAG: Final = "cluster"
 

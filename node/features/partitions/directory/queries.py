@@ -11,7 +11,7 @@ from node.features.partitions.directory import state
 from node.features.partitions.placement.background import PlacementPlanner
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class CreatePartitionMutation(Mutation[Partition], frozen=True, tag=511):

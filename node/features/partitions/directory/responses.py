@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from node.cluster.partitions.directory import Directory, Partition, Survival
 from node.features.partitions.placement.health import PartitionHealth
-from node.json_fields import Count, Doc, schema_name
+from node.schema.json_fields import Count, Doc, schema_name
 
 
 class PartitionVoter(Struct, frozen=True):

@@ -13,16 +13,12 @@ from node.cluster.partitions.directory import (
     TenantPlacement,
     unknown_partition_text,
 )
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    Rows,
-    Table,
-)
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import LEVEL_0_23
 
 partitions_max: Final = 64
 """Maximum partitions besides `default`. Every node keeps some files, threads and connections open for each."""

@@ -7,14 +7,15 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.handover import StopOrder, decode_outcome
-from node.coordinator.interface.state import AttemptKey
+from node.coordinator.leader.tenant_handover import StopOrder
+from node.coordinator.run.handover import decode_outcome
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import Conflict
 from node.features.partitions.handover.state import ApplyRelayedOutcomes
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class RelayOutcomes(Query[list[tuple[AttemptKey, StopOrder]]], frozen=True):

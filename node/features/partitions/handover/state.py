@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.handover import AttemptOutcome, apply_outcome
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import ApplyContext, AttemptKey
-from node.coordinator.interface.tables import InternalCommand
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.run.handover import AttemptOutcome, apply_outcome
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.executions.execution import AttemptKey
+from node.schema.feature_levels import LEVEL_0_23
 
 
 class ApplyRelayedOutcomes(InternalCommand, frozen=True, tag=560):

@@ -20,7 +20,6 @@ from node.cluster.partitions.calls import PartitionCalls
 from node.cluster.partitions.directory import DEFAULT_PARTITION, unknown_partition_text
 from node.cluster.rpc.wire import encode
 from node.errors import Conflict, NotFound, ThaiyyalError
-from node.feature_levels import LEVEL_0_23
 from node.features.partitions.moves import wire
 from node.features.partitions.moves.queries import (
     AbandonMoveMutation,
@@ -30,8 +29,9 @@ from node.features.partitions.moves.queries import (
     TenantRecord,
 )
 from node.features.partitions.moves.state import Departure
-from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Timestamp, from_fields, schema_name
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Count, Doc, Envelope, NullIfEmpty, Timestamp, from_fields, schema_name
+from node.schema.pages import Page
 
 TAG: Final = "cluster"
 

@@ -15,14 +15,15 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from node.cluster.partitions.directory import DEFAULT_PARTITION, Directory, TenantPlacement
-from node.coordinator.interface.handover import handed_keys
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Command, encode
+from node.coordinator.run.handover import handed_keys
+from node.coordinator.state.commands import Command
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
 from node.features.partitions.moves import state as c
 from node.features.partitions.moves.parts import IMPORTS, ImportCommand, ImportSender, ImportTicket, MovePart
 from node.features.partitions.moves.state import DEPARTURES, Departure, Failure
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 

@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from node.caller import ANY_EPOCH, DEFAULT_TENANT, NODE_SUBJECT, Caller
+from node.authorization.caller import ANY_EPOCH, DEFAULT_TENANT, NODE_SUBJECT, Caller
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import Directory
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Command, encode
+from node.coordinator.state.commands import Command
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
 from node.errors import StorageFull
 from node.features.partitions.moves import wire
 from node.features.partitions.moves.parts import ImportCommand, ImportSender, ImportTicket, Move, MovePart
@@ -19,7 +20,7 @@ from node.features.partitions.tenant_files.parts import HistoryPart, PayloadPart
 from node.features.partitions.tenant_state.part import RowsPart
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 COPY_ORDER: Final[tuple[type[MovePart], ...]] = (PayloadPart, RowsPart, HistoryPart, ServiceDataPart)

@@ -20,13 +20,16 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import InternalCommand, Refusal, Rows, Table
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class Import(Struct, frozen=True, array_like=True):

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from node.cluster.partitions.directory import DEFAULT_PARTITION, UNPLACED, TenantPlacement
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.state import State
+from node.coordinator.state.state import State
 from node.errors import Conflict
 from node.features.partitions.directory.state import PLACEMENTS
 from node.features.partitions.moves.state import MOVES, AbandonMove, MoveRecord, RequestMove
 from node.features.partitions.recovery.queries import awaiting_backup
-from node.pages import Page
+from node.schema.pages import Page
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class TenantRecord(Struct, frozen=True, array_like=True):

@@ -11,14 +11,17 @@ from typing import ClassVar, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import DEFAULT_TENANT
+from node.authorization.caller import DEFAULT_TENANT
 from node.cluster.partitions.directory import DEFAULT_PARTITION, UNPLACED
-from node.coordinator.interface.handover import TenantHome, change_home
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import AttemptKey, State
-from node.coordinator.interface.stores import OLD_COPIES, OldCopy
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.run.handover import change_home
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.moved_history import OLD_COPIES, OldCopy
+from node.coordinator.state.cluster.tenant_homes import TenantHome
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.features.partitions.directory.state import (
     PLACEMENTS,
     announce_change,
@@ -26,6 +29,7 @@ from node.features.partitions.directory.state import (
     require_partition,
 )
 from node.features.partitions.moves.parts import IMPORTS, Import
+from node.schema.feature_levels import LEVEL_0_23
 
 attempts_max: Final = 5
 """Maximum attempts of one move. A new leader of the source starts another attempt."""

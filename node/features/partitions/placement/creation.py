@@ -9,10 +9,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.cluster.partitions.directory import Partition
-from node.coordinator.interface.members import ClusterMember
+from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, Problem, RequestInvalid
 from node.features.partitions.placement.balance import NodeLoads
-from node.sites import no_such_region, regions_of, site_of
+from node.identity.sites import no_such_region, regions_of, site_of
 
 FIRST_VOTERS_MAX: Final = 32
 """The number of preferred nodes that a partition's row lists. It covers several nodes in each region."""

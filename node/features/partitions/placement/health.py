@@ -7,13 +7,13 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct
 
+from node.authorization.tenants import name_of
 from node.cluster.background import NodeContext
 from node.cluster.membership.autopilot import AutopilotMemory, ClusterObservation, losses_survived
 from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.cluster.partitions.directory import Partition
 from node.cluster.rpc.wire import decoded
 from node.errors import ThaiyyalError
-from node.tenants import name_of
 
 METHOD: Final = "admin.partition_health"
 HEALTH_TIMEOUT_S: Final = 3.0

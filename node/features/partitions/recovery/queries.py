@@ -9,7 +9,7 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.features.partitions.recovery.state import AdoptPartition, StartAdoptedPartition
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class AdoptPartitionMutation(Mutation[None], frozen=True, tag=602):

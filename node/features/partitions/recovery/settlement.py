@@ -13,8 +13,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.cluster.partitions.directory import DEFAULT_PARTITION, Directory, TenantPlacement
-from node.coordinator.interface.handover import TenantHome
-from node.coordinator.interface.state import State
+from node.coordinator.state.cluster.tenant_homes import TenantHome
+from node.coordinator.state.state import State
 from node.features.partitions.moves.state import DEPARTURES
 
 

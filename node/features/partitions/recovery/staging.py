@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from node.cluster.partitions.directory import Directory, Partition
 from node.cluster.partitions.local import FOLDER, STAGED
-from node.disk import sync_path
 from node.features.partitions.recovery.settlement import TenantCopies
+from node.system.disk import sync_path
 
 
 class StagedPartition(Struct, frozen=True, array_like=True):

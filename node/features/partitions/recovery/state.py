@@ -11,11 +11,11 @@ from node.cluster.partitions.directory import (
     Partition,
     TenantPlacement,
 )
-from node.coordinator.interface.handover import change_home, settle_attempts
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.run.handover import change_home, settle_attempts
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.partitions.directory.state import (
     PARTITIONS,
     PLACEMENTS,
@@ -26,6 +26,7 @@ from node.features.partitions.directory.state import (
 from node.features.partitions.moves.parts import IMPORTS
 from node.features.partitions.moves.state import DEPARTURES, MOVES, MoveRecord
 from node.features.partitions.recovery.settlement import copy_of, settled_home
+from node.schema.feature_levels import LEVEL_0_23
 
 
 class SettleTenant(InternalCommand, frozen=True, tag=600):

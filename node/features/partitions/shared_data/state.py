@@ -6,11 +6,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import InternalCommand, Refusal, Rows, Table
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.features.partitions.shared_data.tables import shared_tables
+from node.schema.feature_levels import LEVEL_0_23
 
 _READER_GRACE_S: Final = 60.0  # lets running requests finish reading a replaced payload
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import tenant_history
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store import tenant_history
 from node.features.partitions.tenant_files.records import record_pages, tenants_of_records
 
 

@@ -8,9 +8,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.cluster.background import NodeContext
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.state import Effects, FeatureRecord, decode_execution, encode_execution
-from node.coordinator.interface.stores import HistoryPage, RecordingsPage, tenant_history
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.effects import Effects, FeatureRecord
+from node.coordinator.state.executions.execution import decode_execution, encode_execution
+from node.coordinator.state.store import tenant_history
+from node.coordinator.state.store.history_pages import HistoryPage
+from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.features.partitions.moves.parts import Move, MovePart
 from node.features.partitions.tenant_files.numbers import execution_numbers
 from node.features.partitions.tenant_files.records import record_pages, tenants_of_records

@@ -7,8 +7,8 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.stores import tenant_history
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.state.store import tenant_history
 from node.errors import Unavailable
 from node.features.partitions.moves.parts import Move
 from node.features.partitions.tenant_files.state import ReserveNumbers

@@ -6,15 +6,15 @@ import asyncio
 import contextlib
 from typing import Final
 
-from node.beat import until_beat
 from node.cluster.background import NodeContext
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.wire import decoded, encode
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import MOVED_HISTORY, OLD_COPIES
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.cluster.moved_history import MOVED_HISTORY, OLD_COPIES
 from node.errors import NotLeader, ThaiyyalError
 from node.features.partitions.moves.state import DEPARTURES, RUNNING_PHASES
 from node.features.partitions.tenant_files.state import ForgetOldCopy
+from node.system.beat import until_beat
 
 ERASED: Final = "partitions.erased_tenants"
 """Takes a list of tenants, and returns those of which no node has a copy in the called partition."""

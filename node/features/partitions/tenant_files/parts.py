@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 
 from node.cluster.background import NodeContext
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.features.partitions.moves.parts import MovePart
 from node.features.partitions.tenant_files.history import HistoryPart
 from node.features.partitions.tenant_files.payloads import PayloadPart

@@ -14,10 +14,10 @@ import msgspec
 
 from node.cluster.background import NodeContext
 from node.cluster.payloads import wire
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.tables import encode
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.run import commands as c
+from node.coordinator.state.tables import encode
 from node.errors import NotFound, Unavailable
 from node.features.partitions.moves.parts import Move, MovePart
 from node.features.partitions.moves.wire import COMMIT

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.state import FeatureRecord
-from node.coordinator.interface.stores import tenant_history
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.store import tenant_history
 
 
 async def record_pages(coordinator: Coordinator) -> AsyncIterator[list[FeatureRecord]]:

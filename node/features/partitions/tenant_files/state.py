@@ -8,20 +8,21 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.stores import (
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.cluster.moved_history import (
     MOVED_HISTORY,
     OLD_COPIES,
     UNUSED_NUMBERS,
-    HistoryPage,
     MovedHistory,
     OldCopy,
-    RecordingsPage,
     UnusedNumbers,
 )
-from node.coordinator.interface.tables import InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.store.history_pages import HistoryPage
+from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import PayloadManifest, split_hashes
 
 _RESERVED_MAX: Final = 1 << 32

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from node.coordinator.interface.state import State
+from node.coordinator.state.state import State
 from node.features.partitions.tenant_state.movers import movers_of
 
 RowKey = tuple[str, Any]

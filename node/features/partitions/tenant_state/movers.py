@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from node.coordinator.interface.executions import ExecutionMover
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import RowMover, Table
+from node.coordinator.state.executions.execution_mover import ExecutionMover
+from node.coordinator.state.row_movers import RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table
 
 _EXECUTION_MOVER: Final = ExecutionMover()
 

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Conversion, encode
+from node.coordinator.state.row_movers import Conversion
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
 from node.errors import Unavailable
 from node.features.partitions.moves.parts import Move, MovePart
 from node.features.partitions.tenant_files.numbers import execution_numbers
@@ -32,7 +33,7 @@ from node.features.partitions.tenant_state.state import (
 
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 COMMAND_ROWS: Final = 500
 """The most rows in one import. Storing that many executions takes about 15 ms."""

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.state import State
+from node.coordinator.state.state import State
 from node.errors import Conflict
 from node.features.partitions.tenant_state.movers import movers_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class TenantSize(Struct, frozen=True, array_like=True):

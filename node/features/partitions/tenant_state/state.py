@@ -11,11 +11,14 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import timers_of
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import Execution, State, decode_control
-from node.coordinator.interface.tables import Arrival, Refusal, RowMover, encode
+from node.coordinator.run import commands as c
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.sleep import timers_of
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import Arrival, RowMover
+from node.coordinator.state.state import State, decode_control
+from node.coordinator.state.tables import encode
 from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
 from node.features.partitions.tenant_state.movers import movers_of
 

@@ -16,9 +16,8 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, Problem, TooLarge
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.classification.queries import (
     ClassificationView,
     DeleteClassificationMutation,
@@ -28,10 +27,11 @@ from node.features.privacy.classification.queries import (
 )
 from node.features.privacy.classification.reencryption import ReencryptionReport, ReencryptionRun
 from node.features.privacy.classification.views import DataFlowView
-from node.json_fields import from_fields, schema_name
 from node.language.classification.propagation import validate_classification
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
+from node.schema.json_fields import from_fields, schema_name
 from node.values.classified_format import DataClasses
 
 TAG: Final = "marks"

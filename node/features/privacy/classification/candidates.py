@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import acting_as
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Execution, decode_execution, encode_execution
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.views import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.authorization.caller import acting_as
+from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Unavailable
 from node.features.privacy.classification.data_flow import DataFlowAnalyzer
 from node.features.privacy.classification.recipes import ReencryptionRecipe, build_recipe
@@ -32,7 +32,7 @@ from node.values.key_row_format import KeyRow
 from node.values.references import REFERENCE_MARKER
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 page_executions_max: Final = 200
 record_bytes_max: Final = 16 * 1024 * 1024

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.resources import StoredVersion, StoredWorkflow
-from node.coordinator.interface.state import decode_control
+from node.authorization.tenants import key_of
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
+from node.coordinator.state.state import decode_control
 from node.errors import Conflict, RequestInvalid
-from node.feature_levels import CLASSIFICATION_LEVEL
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.workflow_classification import (
     added_classification,
@@ -27,11 +27,11 @@ from node.language.messages import WorkflowClassification
 from node.language.packages.pins import pins_in
 from node.language.plan import Plan, StepPlan
 from node.language.v2.child_workflows import static_child_target
-from node.tenants import key_of
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import DataClasses, merge_classes
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 analyzed_workflows_max: Final = 100
 """The maximum number of sub-workflows that one query analyzes. Each set of input classes counts separately."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.coordinator.interface.resources import DROPPED_PER_COMMAND_MAX
+from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX
 from node.features.privacy.classification.candidates import history_after
 from node.features.privacy.classification.state import (
     REPLACED_PAYLOADS,
@@ -21,7 +21,7 @@ from node.features.privacy.classification.state import (
 from node.values.references import HASH_BYTES, embedded_hashes
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class PayloadCleanupProgress(Struct, frozen=True, array_like=True):

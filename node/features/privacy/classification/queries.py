@@ -38,7 +38,7 @@ from node.values.fields import Plain
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ClassificationView(Struct, frozen=True, array_like=True):

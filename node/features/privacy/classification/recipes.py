@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import key_expressions
+from node.coordinator.state.executions.program import key_expressions
 from node.features.privacy.classification.data_flow import DataFlowAnalysis, DataFlowAnalyzer, InputClasses
 from node.language import codec
 from node.language.classification.declarations import EVERY_INPUT

@@ -6,27 +6,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import PLAINTEXT_FIELDS, ApprovalRequest
-from node.coordinator.interface.executions import (
-    BY_POLICY,
-    RECEIVED,
-    EntryKind,
-    JournalEntry,
-    operation_entry,
-    operation_of,
-)
-from node.coordinator.interface.state import (
-    CallHistory,
-    EventKind,
-    Execution,
-    InheritedProgress,
-    Saga,
-    SavedLoopProgress,
-    Scope,
-    held_bytes,
-    partial_body_bytes,
-)
-from node.coordinator.interface.usage import decode_usage, encode_usage
+from node.coordinator.run.approvals.approval_quorum import PLAINTEXT_FIELDS
+from node.coordinator.run.encoded_values import RECEIVED
+from node.coordinator.state.cost.usage import decode_usage, encode_usage
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.call_history import CallHistory, EventKind
+from node.coordinator.state.executions.deadletters import BY_POLICY
+from node.coordinator.state.executions.execution import Execution, InheritedProgress, SavedLoopProgress, Scope
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry, operation_of
+from node.coordinator.state.executions.saga import Saga
+from node.coordinator.state.executions.scopes import held_bytes, partial_body_bytes
 from node.features.privacy.classification.recipes import ReencryptionRecipe, StepRecipe
 from node.features.privacy.classification.values import ValueReencryptor
 from node.language import codec

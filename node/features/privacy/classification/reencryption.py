@@ -17,8 +17,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.call import Call
-from node.coordinator.interface.state import Execution, decode_execution, encode_execution, values_of
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, ConsentRequired, NotFound, RequestInvalid, TooLarge
 from node.features.privacy.classification import state
 from node.features.privacy.classification.candidates import (
@@ -40,8 +41,8 @@ from node.features.privacy.classification.records import RecordReencryptor
 from node.features.privacy.classification.subjects import RecomputedSubjects
 from node.features.privacy.classification.values import PayloadRewriter, ValueReencryptor
 from node.features.privacy.protection.key_lifecycle import sent_hosts_max
-from node.json_fields import Count, Doc, schema_name
 from node.language.codec import CodecError
+from node.schema.json_fields import Count, Doc, schema_name
 from node.values.class_keys import ClassKeys, new_seed
 from node.values.classified_format import DataClasses, encode_classes, merge_classes
 from node.values.data_subjects import merge_digests

@@ -12,33 +12,22 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.state import (
-    ApplyContext,
-    Execution,
-    FinishedExecution,
-    StoredDefinition,
-    decode_control,
-    decode_execution,
-    owned_key,
-    shared_key,
-    values_of,
-)
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    Rows,
-    Table,
-    encode,
-)
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.execution import Execution, decode_execution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.flow_control.keyed_state import owned_key, shared_key
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import StoredDefinition, decode_control
+from node.coordinator.state.tables import Rows, Table, encode
 from node.features.privacy.protection.data_classes import CLASSES, STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inherited_classes import stop_inheritance
 from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS
 from node.language.messages import WorkflowClassification
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import key_scope_of
 from node.values.classified_inputs import classes_in
 from node.values.data_subjects import merge_digests

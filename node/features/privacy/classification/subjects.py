@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from node.coordinator.interface.executions import EntryKind
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import EntryKind
 from node.features.privacy.classification.recipes import LoopRecipe, ReencryptionRecipe
 from node.features.privacy.classification.records import inputs_of
 from node.features.privacy.classification.state import LoopItemKeyRow

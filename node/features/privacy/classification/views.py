@@ -8,8 +8,8 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from node.features.privacy.classification.data_flow import DataFlowAnalysis, analyzed_workflows_max
-from node.json_fields import Doc, Schema, schema_name
 from node.language.classification.propagation import COMPUTED
+from node.schema.json_fields import Doc, Schema, schema_name
 from node.values.classified_format import DataClasses, merge_classes
 
 _LITERAL_STEP_TYPES: Final = frozenset(

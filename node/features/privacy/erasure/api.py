@@ -23,8 +23,8 @@ from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.api.shared.key_addresses import ADDRESS_CHARS_MAX
+from node.authorization.caller import acting_as
 from node.authorization.permissions import Permission
-from node.caller import acting_as
 from node.errors import ConsentRequired, NotFound
 from node.features.privacy.erasure import openapi
 from node.features.privacy.erasure import queries as q
@@ -46,8 +46,8 @@ from node.features.privacy.erasure.subject_digests import (
     subject_fingerprint,
 )
 from node.features.privacy.protection.data_classes import DataClass
-from node.json_fields import Doc
 from node.language.classification.declarations import CLASS_NAME, NONE
+from node.schema.json_fields import Doc
 
 TAG: Final = "erasure"
 TAG_ABOUT: Final = "Retention of classified data: data classes, legal holds and erasures"

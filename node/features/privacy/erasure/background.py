@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from node.beat import until_beat
+from node.authorization.tenants import key_of
 from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.disk_scrub import DiskScrubber
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.stores import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.retention_exemptions import ALL_EXEMPT, NO_EXEMPTIONS, RetentionExemptions
 from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.driver import ErasureDriver
@@ -30,7 +30,7 @@ from node.features.privacy.erasure.scrub_failures import ScrubFailure
 from node.features.privacy.erasure.survey import resolve_legal_holds
 from node.features.privacy.erasure.views import is_overdue, status_of
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHolds
-from node.tenants import key_of
+from node.system.beat import until_beat
 from thaiyyal._backoff import backoff_s
 
 log = logging.getLogger(__name__)

@@ -7,10 +7,9 @@ import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.caller import NODE_SUBJECT, Caller
-from node.coordinator.interface.state import Execution
+from node.authorization.caller import NODE_SUBJECT, Caller
+from node.coordinator.state.executions.execution import Execution
 from node.errors import Conflict, NotFound
-from node.feature_levels import LEVEL_0_24
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.receipts import build_receipt, sign_receipt, summary_of
@@ -28,9 +27,10 @@ from node.features.privacy.erasure.rows import (
 )
 from node.features.privacy.erasure.survey import ErasureSurvey, survey_subject
 from node.features.privacy.protection.legal_holds import HOLDS
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log = logging.getLogger(__name__)
 

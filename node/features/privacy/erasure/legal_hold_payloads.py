@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from node.caller import NODE_SUBJECT, Caller, acting_as
+from node.authorization.caller import NODE_SUBJECT, Caller, acting_as
 from node.errors import NotFound
 from node.features.privacy.erasure.state import AddLegalHoldPayloads
 from node.features.privacy.erasure.survey import resolve_legal_holds
@@ -19,7 +19,7 @@ from node.features.privacy.protection.legal_holds import HOLDS, HoldKey, LegalHo
 from node.values.references import HASH_BYTES
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _HASHES_PER_COMMAND: Final = 1000
 

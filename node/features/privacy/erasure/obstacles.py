@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.state import State
+from node.coordinator.state.state import State
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import execution_of, key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS

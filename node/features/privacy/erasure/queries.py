@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.authorization.caller import RECOVERY, acting_as, current_caller, resolve_actor
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import RECOVERY, acting_as, current_caller, resolve_actor
+from node.authorization.tenants import key_of
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
 from node.errors import Conflict, NotFound, Overloaded
-from node.feature_levels import LEVEL_0_24
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.obstacles import ObstacleFinder
 from node.features.privacy.erasure.responses import DataClasses, DataClassView, ViewObject, view_object
@@ -34,13 +34,13 @@ from node.features.privacy.protection.data_classes import CLASSES, DataClass
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import BUILT_IN_CLASSES
-from node.pages import Page
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.pages import Page
 from node.values.classified_format import ROW_BYTES
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _METHOD: Final = "engine.erasure"
 _SLICES_PER_QUERY: Final = 100

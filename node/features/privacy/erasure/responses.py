@@ -11,8 +11,8 @@ from msgspec import UNSET, Struct, UnsetType
 
 from node.api.openapi.schema import Json
 from node.api.responses.json_types import render
-from node.json_fields import Count, Doc, Envelope, NullIfEmpty, Ref, Schema, Timestamp, schema_name
-from node.pages import Page
+from node.schema.json_fields import Count, Doc, Envelope, NullIfEmpty, Ref, Schema, Timestamp, schema_name
+from node.schema.pages import Page
 
 ViewObject = dict[str, Any]
 WaitKind = Literal["holds", "executions", "shared", "scrub", "voters", "disk", "away"]

@@ -21,7 +21,7 @@ from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 ROWS_PER_SLICE: Final = 500
 """The rows read in one event loop iteration, which takes about 2 ms."""

@@ -15,9 +15,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.stores import OLD_COPIES
-from node.coordinator.interface.tables import Arrival, Refusal, RowMover, Rows, Table, VersionedRows
+from node.coordinator.state.cluster.moved_history import OLD_COPIES
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import Arrival, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table, VersionedRows
 from node.features.privacy.protection.legal_holds import has_keys
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.key_row_format import KeyRow

@@ -14,17 +14,14 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import operation_entry
-from node.coordinator.interface.rules import Transition, terminate
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Refusal,
-    check_unreferenced,
-)
-from node.feature_levels import DATA_SUBJECTS_LEVEL, LEVEL_0_24
+from node.coordinator.run.interventions.operator_actions import terminate
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.references import check_unreferenced
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.privacy.erasure.item_rows import (
     ITEM_LOOKUP_COST,
     ROWS_PER_BATCH,
@@ -51,6 +48,7 @@ from node.features.privacy.protection.data_classes import CLASSES, DataClass
 from node.features.privacy.protection.key_rows import LAST, key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold, has_keys
 from node.language.messages import BUILT_IN_CLASSES, StepError
+from node.schema.feature_levels import DATA_SUBJECTS_LEVEL, LEVEL_0_24
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.key_row_format import KeyRow
 

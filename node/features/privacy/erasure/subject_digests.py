@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from node.api.call import Call
 from node.api.responses.problems import invalid_value
+from node.authorization.caller import DRY_RUN
 from node.authorization.evaluator import TENANT
-from node.caller import DRY_RUN
 from node.errors import Conflict
-from node.feature_levels import DATA_SUBJECTS_LEVEL
+from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
 from node.values.class_keys import hash_subjects
 from node.values.data_subjects import SubjectInvalid, normalize_subject
 

@@ -9,8 +9,9 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Execution, State
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
 from node.features.privacy.erasure.rows import ErasureCounts
@@ -20,7 +21,7 @@ from node.values.classified_format import ROW_BYTES
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 listed_max: Final = 100
 """The maximum number of listed executions and key-value entries that are about other people too."""

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET
 
 from node.api.responses.render import time_text
-from node.coordinator.interface.state import State
+from node.coordinator.state.state import State
 from node.features.privacy.erasure.receipts import counts_object
 from node.features.privacy.erasure.responses import (
     ErasureView,

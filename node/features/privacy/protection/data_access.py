@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.cluster.classified_data import ClassifiedData, InboundEncryption, ReleasedKeys
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.views import ForkOperation
+from node.coordinator.operations import ForkOperation
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.features.privacy.protection import forks
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.inbound import (
@@ -32,7 +33,7 @@ from node.values.key_row_format import KeyRow
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ClassifiedDataAccess(ClassifiedData):

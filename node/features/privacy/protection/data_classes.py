@@ -10,10 +10,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Reference, Table, VersionedRows
+from node.authorization.tenants import name_of
+from node.coordinator.state.references import Reference
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Table, VersionedRows
 from node.language.messages import BUILT_IN_CLASSES, WorkflowClassification
-from node.tenants import name_of
 from node.values.classified_inputs import classes_in
 
 

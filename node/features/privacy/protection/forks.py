@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import Execution, State, values_of
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.scopes import values_of
+from node.coordinator.state.state import State
 from node.errors import Conflict, Forbidden
 from node.features.privacy.protection.inbound import (
     check_classification,
@@ -22,7 +24,7 @@ from node.values.classified_format import merge_classes
 from node.values.data_subjects import merge_digests
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 fork_origins_max: Final = 64
 """Maximum number of executions whose classified values a chain of forks may hold."""

@@ -6,19 +6,20 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.leader_extensions import (
+from node.authorization.tenants import key_of, own_tenant
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.engine import StartRequest
+from node.coordinator.feature_requirements import FeatureRequirement
+from node.coordinator.leader.security.value_guard import (
     SignalEncryption,
     SignalEncryptor,
     ValueGuard,
     invalid_declarations,
 )
-from node.coordinator.interface.registry import check_requirement
-from node.coordinator.interface.state import Attempt, Execution, State
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.leader.versions.definition_checks import check_requirement
+from node.coordinator.state.executions.execution import Attempt, Execution
+from node.coordinator.state.state import State
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import CLASSIFICATION_LEVEL
-from node.feature_requirements import FeatureRequirement
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inbound import (
     check_classes_exist,
@@ -36,7 +37,7 @@ from node.features.privacy.protection.workflow_classification import (
 )
 from node.language.classification.declarations import workflow_classes_max
 from node.language.messages import ControlPlan, WorkflowClassification
-from node.tenants import key_of, own_tenant
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import attached_key_row, mask_classified_text, may_contain_classified
 from node.values.classified_inputs import classes_in, merge_classifications
 from node.worker.messages import TaskKeys

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from node.cluster.classified_data import InboundEncryption
-from node.coordinator.interface.leader_extensions import SignalEncryption
-from node.coordinator.interface.state import Execution, State
+from node.coordinator.leader.security.value_guard import SignalEncryption
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import key_rows_of, why_keys_unusable

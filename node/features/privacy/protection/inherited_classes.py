@@ -14,13 +14,13 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import StoredWorkflow
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Rows, Table
-from node.feature_levels import LEVEL_0_24
+from node.authorization.tenants import key_of, name_of
+from node.coordinator.state.resources.workflows import StoredWorkflow
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.features.privacy.protection.data_classes import CLASSES
 from node.language.messages import WorkflowClassification
-from node.tenants import key_of, name_of
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.classified_inputs import merge_classifications
 from thaiyyal.api.workflows.names import LIVE
 

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.caller import acting_as, current_caller
+from node.authorization.caller import acting_as, current_caller
 from node.cluster.classified_data import InboundEncryption
 from node.cluster.payloads.offload import offload_if_large
 from node.cluster.payloads.queries import GetInputClassification
 from node.cluster.payloads.value_transform import InputTransform, ValueTransform
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.engine import StartRequest
 from node.errors import NotFound, RequestInvalid, TooLarge
 from node.features.privacy.protection.queries import RegisterUploads
 from node.language.codec import BYTES, extension_type_of

@@ -13,11 +13,12 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.extensions import ValueProtection
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import Execution, Scope, State, scope_at
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.coordinator.run.transition import Transition
+from node.coordinator.run.value_protection import ValueProtection
+from node.coordinator.state.executions.execution import Execution, Scope
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.features.privacy.protection.inherited_classes import retain_classes
 from node.features.privacy.protection.key_rows import execution_of, key_rows_of, why_keys_unusable
 from node.features.privacy.protection.workflow_classification import (
@@ -32,6 +33,7 @@ from node.language.messages import (
     SegmentResult,
     WorkflowClassification,
 )
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.class_keys import SEED_BYTES, derive_key_part
 from node.values.classified_format import (
     ITEM_BYTES,

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec.structs import replace
 
+from node.authorization.caller import LINK, RECOVERY, Caller, current_caller
 from node.authorization.evaluator import TENANT, PolicyResource
 from node.authorization.permissions import Permission, permits
-from node.caller import LINK, RECOVERY, Caller, current_caller
 from node.cluster.classified_data import NO_KEY, ReleasedKeys
-from node.coordinator.interface.stores import NUMBER_MAX
+from node.coordinator.state.store.history import NUMBER_MAX
 from node.errors import Overloaded, StorageFull, Unavailable
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import execution_of, key_rows_of
@@ -23,7 +23,7 @@ from node.values.classified_format import ROW_BYTES, DataClasses, KeyScope, merg
 from node.values.credentials import CREDENTIALS
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 _decode_read: Final = msgspec.msgpack.Decoder(ClassifiedDataRead).decode

@@ -12,20 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import (
-    PAGE_KEYS,
-    Columns,
-    Conversion,
-    OnDiskRows,
-    RowMover,
-    Rows,
-    SqlReader,
-    Table,
-    TableOwner,
-    Unwatch,
-    watch_changes,
-)
+from node.coordinator.state.row_movers import PAGE_KEYS, Conversion, RowMover, Unwatch, watch_changes
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Columns, OnDiskRows, Rows, SqlReader, Table, TableOwner
 from node.values.class_keys import derive_item_key_part, derive_key_part
 from node.values.classified_format import ITEM_BYTES, ROW_BYTES, encode_classes
 from node.values.data_subjects import DIGEST_BYTES, merge_digests, split_digests

@@ -15,14 +15,16 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.tables import Arrival, RowMover, Rows, Table, TableOwner, VersionedRows
+from node.coordinator.state.row_movers import Arrival, RowMover
+from node.coordinator.state.tables import Rows, Table, TableOwner, VersionedRows
 from node.features.privacy.protection.key_rows import KeyRows, execution_of, key_rows_of
 from node.values.classified_format import ROW_BYTES
 from node.values.data_subjects import split_digests
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import Execution, State
+    from node.coordinator.state.executions.execution import Execution
+    from node.coordinator.state.state import State
 
 HoldKey = tuple[str, str]  # (tenant, name)
 PayloadKey = tuple[str, str, bytes]  # (tenant, hold name, payload hash)

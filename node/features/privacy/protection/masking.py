@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.cluster.classified_data import NO_KEY
 from node.cluster.payloads.masking import ReaderKeys, recorded_reads
 from node.cluster.rpc.queries import LeaderCaller

@@ -12,7 +12,7 @@ from node.values.classified_format import KeyScope
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.extensions import RetentionRule
-from node.coordinator.interface.state import Execution, State
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.retention_rules import RetentionRule
+from node.coordinator.state.state import State
 from node.features.privacy.protection.legal_holds import HOLDS
 
 

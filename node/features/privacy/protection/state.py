@@ -7,10 +7,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import FeatureRecord
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal, encode
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import encode
 from node.features.privacy.protection.data_classes import CLASSES as CLASSES
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS as STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inherited_classes import INHERITANCE as INHERITANCE
@@ -19,6 +20,7 @@ from node.features.privacy.protection.key_rows import SUBJECTS as SUBJECTS
 from node.features.privacy.protection.key_rows import key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HELD_PAYLOADS as HELD_PAYLOADS
 from node.features.privacy.protection.legal_holds import HOLDS as HOLDS
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import DataClasses, merge_classes
 
 READ_LOG_PREFIX: Final = "read/"

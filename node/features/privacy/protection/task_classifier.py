@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from node.feature_levels import PARTIAL_MASKS_LEVEL
 from node.features.privacy.protection.text_parts import TextParts
 from node.language import codec
 from node.language.classification.reads import ReadSet, StepFlow
@@ -39,6 +38,7 @@ from node.language.v2.expressions.grammar import fields_read_in
 from node.language.v2.step_types import MESSAGE_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.v2.steps.tags import SET_TAGS, classified_tags_message
+from node.schema.feature_levels import PARTIAL_MASKS_LEVEL
 from node.values.class_keys import ClassKeys, DataErased, hash_subjects, item_row_id, new_seed
 from node.values.classified_format import (
     INDEX,

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from node.coordinator.interface.state import State
-from node.feature_levels import CLASSIFICATION_LEVEL
+from node.authorization.tenants import key_of
+from node.coordinator.state.state import State
 from node.features.privacy.protection.data_classes import STORED_CLASSIFICATIONS
 from node.features.privacy.protection.inherited_classes import (
     effective_classification,
     inherited_classification,
 )
 from node.language.messages import ControlPlan, WorkflowClassification
-from node.tenants import key_of
+from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_inputs import merge_classifications
 from thaiyyal.api.workflows.names import VersionPin
 

@@ -22,13 +22,12 @@ from node.api.responses.problems import ApiError, invalid_value, problem_object
 from node.api.responses.render import time_text
 from node.api.responses.replies import AnyReply, StreamReply, as_json
 from node.api.router import Route
+from node.authorization.caller import ANY_EPOCH, acting_as
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission, permits
-from node.caller import ANY_EPOCH, acting_as
 from node.cluster.partitions.directory import DEFAULT_PARTITION
 from node.cluster.rpc.queries import LeaderCaller
 from node.errors import Conflict, OutsideRegion, Overloaded, ThaiyyalError
-from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.protection.state import ClassifiedDataRead
 from node.features.privacy.subject_requests import unclassified
 from node.features.privacy.subject_requests.archive import ExportArchive
@@ -58,7 +57,8 @@ from node.features.privacy.subject_requests.responses import (
     PersonReads,
     PersonSearched,
 )
-from node.json_fields import from_fields
+from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
+from node.schema.json_fields import from_fields
 from node.values.data_subjects import SubjectInvalid
 from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
 

@@ -12,20 +12,19 @@ from typing import Any, Final, Protocol, cast
 from msgspec import Struct
 from msgspec import json as msgspec_json
 
-from node.coordinator.interface.approvals import ApprovalRequest
-from node.coordinator.interface.executions import DeadLetter, EntryKind, letter_id, operation_of
-from node.coordinator.interface.state import (
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.call_history import CallHistory, EventKind
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.execution import (
     Attempt,
-    CallHistory,
-    EventKind,
     Execution,
     LoopState,
     SavedLoopProgress,
     Scope,
-    State,
-    scopes_of,
-    spawn_values,
 )
+from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.executions.scopes import scopes_of, spawn_values
+from node.coordinator.state.state import State
 from node.language.messages import ControlPlan, StepError
 from node.values.fields import Plain
 from node.values.references import array_of, fields_of, object_of, text_element, text_of_element

@@ -9,21 +9,21 @@ from msgspec import Struct
 
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
-from node.coordinator.interface.access import ChangeRequest
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.state import State
+from node.authorization.tenants import key_of
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.auth.change_requests import ChangeRequest
+from node.coordinator.state.state import State
 from node.errors import Unavailable
 from node.features.privacy.protection.data_classes import CLASSES
 from node.features.privacy.protection.key_rows import LAST, KeyRows, execution_of, key_rows_of
 from node.features.privacy.subject_requests.execution_values import has_item_subjects, kv_table
-from node.tenants import key_of
 from node.values.classified_format import ROW_BYTES, key_scope_of
 from node.values.data_subjects import split_digests
 from node.values.fields import Plain
 from node.values.key_row_format import KeyRow
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 rows_per_query_max: Final = 250
 """The maximum number of key rows in one query, which takes about 5 ms of the leader's event loop."""

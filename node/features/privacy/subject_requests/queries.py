@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import acting_as, current_caller, person_of
 from node.authorization.evaluator import TENANT, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import acting_as, current_caller, person_of
 from node.cluster.payloads.value_crypto import callers_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.approvals import names_of_login
-from node.coordinator.interface.audit import record_of
+from node.coordinator.run.approvals.decisions import names_of_login
+from node.coordinator.state.audit.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
 from node.features.audit.moves.reader import MovedRecords
 from node.features.audit.storage.reader import AuditLog
@@ -43,8 +43,8 @@ from node.features.privacy.subject_requests.locations import (
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
-    from node.coordinator.interface.state import Execution
+    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.state.executions.execution import Execution
     from node.language.messages import ControlPlan
 
 answer_bytes_max: Final = 4 * 1024 * 1024

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from node.features.privacy.subject_requests.execution_values import PLACES
 from node.features.privacy.subject_requests.locations import LocationKind, Presence
-from node.json_fields import (
+from node.schema.json_fields import (
     Count,
     Doc,
     Flattened,

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.api.responses.problems import invalid_value
 from node.api.shared.queries import ListWorkflows
-from node.caller import acting_as, current_caller
+from node.authorization.caller import acting_as, current_caller
 from node.features.privacy.subject_requests.execution_values import LocatedValue, place_text
 from node.features.privacy.subject_requests.pii_patterns import PiiEvidence, PiiPattern, find_pii
 from node.features.privacy.subject_requests.queries import GetKvValues, ListExecutionIds
@@ -28,7 +28,7 @@ from node.features.privacy.subject_requests.responses import (
     ScanCounts,
 )
 from node.features.privacy.subject_requests.value_stream import iter_texts
-from node.json_fields import from_fields
+from node.schema.json_fields import from_fields
 from node.values.references import array_of, find_references, text_element
 
 searched_max: Final = 5000

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from node.features.regions.autopilot.resilience_report import join_names
-from node.sites import Site
+from node.identity.sites import Site
 
 HOUR_S: Final = 3600.0
 HOURS: Final = 24

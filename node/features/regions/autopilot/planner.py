@@ -10,15 +10,15 @@ from typing import Final, Protocol
 
 from node.cluster.membership.autopilot import AutopilotMemory, AutopilotSettings, ClusterObservation
 from node.cluster.rpc.start_counter import StartCounter
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import ThaiyyalError
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.autopilot import home, leader_placement, resilience_report
 from node.features.regions.autopilot.leader_placement import RegionObservation
 from node.features.regions.autopilot.voter_placement import SPREAD_VOTERS
 from node.features.regions.rows import RegionTables
 from node.features.regions.state import SetHome
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 
 log = logging.getLogger(__name__)
 

@@ -11,8 +11,8 @@ from node.cluster.membership.autopilot import (
     ClusterObservation,
 )
 from node.cluster.membership.voter_policy import VoterPolicy
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.members import ClusterMember
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict
 from node.features.regions.autopilot import leader_placement, region_autopilot
 from node.features.regions.autopilot.planner import RegionPlanner
@@ -22,7 +22,7 @@ from node.features.regions.autopilot.resilience_report import (
     region_display_name,
 )
 from node.features.regions.rows import RegionTables
-from node.sites import MAY_BE_CUT_OFF, site_of
+from node.identity.sites import MAY_BE_CUT_OFF, site_of
 
 
 class RegionVoterPolicy(VoterPolicy):

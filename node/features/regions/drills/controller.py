@@ -13,9 +13,10 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from node.cluster.background import NodeContext
-from node.coordinator.interface.leader import Coordinator, refusal_error
-from node.coordinator.interface.state import CommandRefused
-from node.coordinator.interface.tables import Refusal
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.refusal import Refusal
 from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.features.regions import state
 from node.features.regions.drills import safety_checks
@@ -31,9 +32,9 @@ from node.features.regions.drills.protocol import (
 from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, members_in
+from node.identity.sites import site_of
 from node.peers import TrafficClass
-from node.sites import site_of
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 

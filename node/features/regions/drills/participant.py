@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import msgspec
 
-from node import clocks
 from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease, tasks_told_max
 from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.peers import TrafficClass
+from node.system import clocks
 from node.worker.messages import TaskKey
 
 log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.tables import Command
+from node.coordinator.state.commands import Command
 from node.features.regions.drills.protocol import DrillMessageKind, RejoinReason
 from node.features.regions.rows import Drill, DrillOutcome
 from node.features.regions.state import (

@@ -6,14 +6,16 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from node.cluster.membership.survival import RegionVote, fatal_regions
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.state import AttemptKey, State, scope_at
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.executions.execution import AttemptKey
+from node.coordinator.state.executions.scopes import scope_at
+from node.coordinator.state.state import State
 from node.features.regions.drills.phases import format_node_ids
 from node.features.regions.rows import Drill
-from node.sites import site_of
+from node.identity.sites import site_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 def why_not_survived(

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from node.features.regions.drills.controller import drill_controller_of
 from node.features.regions.rows import Drill, DrillOutcome, DrillPhase
-from node.json_fields import Count, Doc, NullIfEmpty, Rounded, Schema, Seconds, Timestamp, schema_name
+from node.schema.json_fields import Count, Doc, NullIfEmpty, Rounded, Schema, Seconds, Timestamp, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 @schema_name("Drill")

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from node.caller import current_caller, set_caller
+from node.authorization.caller import current_caller, set_caller
 from node.cluster.access_freshness import is_irrevocable
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import current_regional_request
@@ -25,9 +25,9 @@ from node.cluster.rpc.leader_progress import (
     LeaderProgressRequest,
     etas_requested_max,
 )
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.leader_extensions import EtaRange
-from node.coordinator.interface.state import AttemptKey
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.reads.eta_source import EtaRange
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import ThaiyyalError, Unavailable
 from node.features.regions.local_reads.topology import RegionTopology
 from raft.machine import RaftStatus

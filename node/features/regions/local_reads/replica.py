@@ -14,10 +14,11 @@ from msgspec.structs import replace
 from node.cluster.rpc import wire as engine_wire
 from node.cluster.rpc.event_pages import event_pages
 from node.cluster.rpc.queries import Query, RequestType, execute_if_served, group_by_method, request_decoder
-from node.coordinator.interface.leader import Coordinator, running_per_leader
-from node.coordinator.interface.leader_extensions import FETCH_AGE_MIN_S
-from node.coordinator.interface.state import AttemptKey
-from node.coordinator.interface.views import TERMINAL, ExecutionView
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import TERMINAL, ExecutionView
+from node.coordinator.leader.reads.eta_source import FETCH_AGE_MIN_S
+from node.coordinator.leader.reads.execution_reads import running_per_leader
+from node.coordinator.state.executions.execution import AttemptKey
 from node.errors import RequestInvalid, ThaiyyalError, Unavailable
 from node.features.regions.local_reads import wire
 from node.features.regions.local_reads.lag_monitor import ReplicaLagMonitor

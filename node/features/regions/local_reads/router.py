@@ -23,11 +23,11 @@ from node.cluster.leader_watch import LeaderWatch
 from node.cluster.read_context import current_regional_request, unconfirmed_not_found
 from node.cluster.rpc import wire as engine_wire
 from node.cluster.topology import ReadRouter
-from node.coordinator.interface.views import ExecutionEvent, ReplicaFreshness
+from node.coordinator.engine import ExecutionEvent, ReplicaFreshness
 from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.local_reads import wire
 from node.features.regions.local_reads.topology import RegionTopology
+from node.schema.feature_levels import REGIONS_LEVEL
 
 changes_tracked_max: Final = 10_000
 """The maximum number of resources for which a node remembers the log index of its last change."""

@@ -17,18 +17,18 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-from node.caller import current_caller
+from node.authorization.caller import current_caller
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.topology import Topology
 from node.errors import NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
 from node.features.regions.local_reads.wire import NodeLocation
+from node.identity.sites import site_of
 from node.language.policies.regions import checked_region
 from node.peers.settings import TrafficClass
-from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.cluster.membership.discovery import DiscoveredPeer
-    from node.coordinator.interface.members import ClusterMember
+    from node.coordinator.state.cluster.members import ClusterMember
 
 
 locations_max: Final = 4096

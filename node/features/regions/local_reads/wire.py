@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from node.cluster.rpc.wire import WireError
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
 
 READ: Final = "engine.near_read"  # LocalReadRequest -> LocalReadResponse
 EVENTS: Final = "engine.near_events"  # LocalReadRequest with an EventsCall -> stream of LocalEventsPage

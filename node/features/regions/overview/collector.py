@@ -15,7 +15,6 @@ from node.cluster.background import NodeContext
 from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import NotLeader, OutcomeUnknown, Unavailable
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.autopilot.report_calls import fetch_report
 from node.features.regions.drills.simulated_partition import SimulatedPartition
 from node.features.regions.latency import LatencyTable, LatencyTracker, build_latency_table
@@ -29,10 +28,11 @@ from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.queries import region_operations
 from node.features.regions.rows import RegionTables
 from node.features.regions.scheduling.placer import region_placer
-from node.sites import site_of
+from node.identity.sites import site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 METHOD: Final = "admin.regions_seen"
 LEADER_TIMEOUT_S: Final = 3.0

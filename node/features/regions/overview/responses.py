@@ -15,7 +15,7 @@ from node.features.regions.overview.summary import (
     RegionStatus,
     RegionSummary,
 )
-from node.json_fields import Count, Doc, Rounded, Timestamp, from_fields, schema_name
+from node.schema.json_fields import Count, Doc, Rounded, Timestamp, from_fields, schema_name
 
 
 @schema_name("RoundTrip")

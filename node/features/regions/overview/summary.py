@@ -12,7 +12,7 @@ from node.cluster.membership.survival import RegionVote, fatal_regions
 from node.features.regions.autopilot.resilience_report import ResilienceReport
 from node.features.regions.drain_status import RegionDrainView
 from node.features.regions.drills.views import DrillView
-from node.sites import Site
+from node.identity.sites import Site
 
 RegionStatus = Literal["up", "partly_up", "down", "silent"]
 

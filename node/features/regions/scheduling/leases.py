@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.interface.members import MembershipTables
-from node.feature_levels import REGIONS_LEVEL
-from node.sites import site_of
+from node.coordinator.state.cluster.members import MembershipTables
+from node.identity.sites import site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 
 LEASE_EXTENSION_S: Final = 2.5
 """The extra lease time. Feature level 19 fixes it: if one leader waits less than another grants, a write

@@ -11,16 +11,19 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.leader_extensions import PlacementContext, TaskPlacer
-from node.coordinator.interface.scheduling import PLACER_LABEL, DispatchRate, Worker
-from node.coordinator.interface.state import AttemptKey, Effects, FinishedExecution, ReadyAttempt
-from node.feature_levels import REGIONS_LEVEL
+from node.coordinator.leader.scheduling.lanes import PLACER_LABEL
+from node.coordinator.leader.scheduling.placement import PlacementContext, TaskPlacer
+from node.coordinator.leader.scheduling.queue_demand import DispatchRate
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.effects import Effects, FinishedExecution, ReadyAttempt
+from node.coordinator.state.executions.execution import AttemptKey
 from node.features.regions.rows import RegionTables, members_in
 from node.features.regions.scheduling.leases import lease_extensions
 from node.features.regions.scheduling.region_latency import total_region_wait_us, with_region_wait
 from node.features.regions.scheduling.selection import MultiRegionContext, region_of
 from node.language.messages import SegmentResult
 from node.language.policies.regions import REGION
+from node.schema.feature_levels import REGIONS_LEVEL
 
 NO_DRILL_LABEL: Final = (PLACER_LABEL, "a node that no drill keeps from writes")
 """A pseudo-label that every write has during a drill. It excludes the nodes on which the drill blocks writes."""

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry
-from node.coordinator.interface.usage import decode_usage
+from node.coordinator.state.cost.usage import decode_usage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
 from node.language.messages import REGION_WAIT_METER, ControlPlan, Usage
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.state import Execution
+    from node.coordinator.state.executions.execution import Execution
 
 _METER_BYTES: Final = REGION_WAIT_METER.encode()
 """The meter's encoded name. An encoded usage without these bytes contains no wait."""

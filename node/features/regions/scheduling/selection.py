@@ -16,8 +16,9 @@ from collections.abc import Mapping, Sized
 from itertools import groupby
 from typing import Final
 
-from node.coordinator.interface.scheduling import LOCAL_WORK_S, LaneKey, Worker, WorkerCandidates
-from node.coordinator.interface.state import ReadyAttempt
+from node.coordinator.leader.scheduling.lanes import LaneKey
+from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, Worker, WorkerCandidates
+from node.coordinator.state.effects import ReadyAttempt
 from node.language.policies.policy import preference_score
 from node.language.policies.regions import REGION
 

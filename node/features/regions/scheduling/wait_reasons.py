@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from node.coordinator.interface.members import ClusterMember
-from node.coordinator.interface.scheduling import UnschedulableReason
-from node.coordinator.interface.state import State
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.state import State
 from node.features.regions.rows import RegionTables, members_in
+from node.identity.sites import no_such_region, regions_of, site_of
 from node.language.policies.regions import REGION
-from node.sites import no_such_region, regions_of, site_of
 
 PREFER_REGION_HINT: Final = (
     'with "prefer" instead of "region", steps can run in another region in the meantime'

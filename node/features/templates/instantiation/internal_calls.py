@@ -13,7 +13,7 @@ from node.api.change_requests.capture import CapturedCall
 from node.api.change_requests.replay import ReplayedRequest
 from node.api.requests.request import ApiRequest
 from node.api.responses.replies import Reply
-from node.caller import acting_as
+from node.authorization.caller import acting_as
 from node.errors import Unavailable
 from node.features.templates.instantiation.messages import BuiltWorkflow, MissingRequirement
 

@@ -9,14 +9,14 @@ import msgspec
 
 from node.errors import TooLarge, Unavailable
 from node.features.templates.instantiation.messages import TemplateJob, TemplateJobResult, message_bytes_max
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperProcess,
     SupervisedHelper,
 )
-from node.job_limit import JobLimit
+from node.supervision.job_limit import JobLimit
 
 jobs_max: Final = 16
 """The limit on running and queued jobs. Further ones are rejected."""

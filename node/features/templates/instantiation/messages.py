@@ -10,8 +10,8 @@ from typing import Annotated, Final, Literal
 from msgspec import Struct
 
 from node.features.templates.format.requirements import WorkflowRequirements
-from node.json_fields import Doc, schema_name
 from node.language.packages.descriptions import PackageDescription
+from node.schema.json_fields import Doc, schema_name
 
 message_bytes_max: Final = 64 * 1024 * 1024
 

@@ -14,9 +14,9 @@ from node.api.call import Call
 from node.api.requests.idempotency import key_as_sent
 from node.api.responses.problems import ApiError
 from node.api.responses.replies import AnyReply, Reply, as_json
+from node.authorization.caller import DRY_RUN, acting_as
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
-from node.caller import DRY_RUN, acting_as
 from node.errors import AgreementNeeded, Conflict, Forbidden, Problem, RequestInvalid, Unsigned
 from node.features.editor.test_runs.sample_runs.cluster_run import start_sample_run, verdict_reply
 from node.features.templates.background import TemplateService

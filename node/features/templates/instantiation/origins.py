@@ -5,9 +5,8 @@ from __future__ import annotations
 from node.api.call import Call
 from node.api.requests.workflow_names import workflow_id_of
 from node.api.shared.queries import GetWorkflow
-from node.coordinator.interface.views import WorkflowView
+from node.coordinator.engine import WorkflowView
 from node.errors import NotFound, RequestInvalid
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.format.origin import OriginInvalid, TemplateOrigin, read_template_origin
 from node.features.templates.format.packed import CatalogueEntry
 from node.features.templates.gallery import catalogues_for, current_entry
@@ -18,7 +17,8 @@ from node.features.templates.instantiation.responses import (
     OriginView,
     TemplateEdition,
 )
-from node.json_fields import from_fields
+from node.schema.feature_levels import TEMPLATES_LEVEL
+from node.schema.json_fields import from_fields
 
 
 async def workflow_with_origin(call: Call) -> tuple[WorkflowView, TemplateOrigin]:

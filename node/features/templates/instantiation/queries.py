@@ -12,7 +12,7 @@ from node.cluster.rpc.queries import Query
 from node.errors import Forbidden, NotFound
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class WorkflowTemplateOrigin(Struct, frozen=True, array_like=True):

@@ -11,7 +11,7 @@ from msgspec import Raw, Struct
 
 from node.features.editor.test_runs.sample_runs.cluster_run import SampleVerdict
 from node.features.templates.instantiation.messages import MissingRequirement
-from node.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Ref, schema_name
+from node.schema.json_fields import Count, Doc, NullIfEmpty, OmitIfNone, Ref, schema_name
 
 
 @schema_name("TemplateEdition")

@@ -14,9 +14,9 @@ from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.templates.publishing.queries import GetExecutionSample
 from node.features.templates.publishing.responses import ExecutionSampleView, FoundSecrets
+from node.schema.feature_levels import TEMPLATES_LEVEL
 
 searched_texts_max: Final = 20_000
 

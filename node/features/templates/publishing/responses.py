@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Struct
 
-from node.json_fields import Count, Doc, schema_name
+from node.schema.json_fields import Count, Doc, schema_name
 
 
 class SecretMatch(Struct, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from node.coordinator.interface.tasks import nobody_runs, view_of
+from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.errors import Conflict, NotRecorded, TooLarge
 from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json

@@ -20,7 +20,7 @@ from node.features.triggers.runs.periods import backfill_periods
 from node.features.triggers.views import get_authorized_schedule
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _SHOWN_MAX: Final = 1000
 _BACKFILL_MAX: Final = 100_000

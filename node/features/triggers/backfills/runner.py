@@ -10,11 +10,10 @@ import asyncio
 import logging
 from typing import Final
 
-from node.beat import BEAT_S, until_beat
 from node.cluster.interfaces import ExecutionStarter
 from node.cluster.rpc.queries import LeaderCaller
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import StartRequest
 from node.errors import Conflict, ThaiyyalError
 from node.features.triggers.lookups import completed_times, load_timetable
 from node.features.triggers.planner import Timetable
@@ -31,7 +30,8 @@ from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.run_requests import run_request
 from node.features.triggers.runs.periods import backfill_periods
 from node.features.triggers.state import AdvanceBackfill
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
+from node.system.beat import BEAT_S, until_beat
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
 log = logging.getLogger(__name__)

@@ -16,10 +16,10 @@ from node.api.router import Route
 from node.api.senders.cloud_events import CloudEvent, EventInvalid, read_events
 from node.api.senders.parsing import header_map
 from node.api.shared.rounded_decimals import refuse_rounded_start
+from node.authorization.caller import Caller
 from node.authorization.permissions import Permission
-from node.caller import Caller
 from node.cluster.payloads.queries import GetInputClassification
-from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     NotFound,

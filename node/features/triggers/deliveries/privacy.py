@@ -9,18 +9,18 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.interface.authorization import workflow_of
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import ThaiyyalError
-from node.feature_levels import LEVEL_0_23
 from node.features.triggers.lookups import is_workflow_classified
 from node.features.triggers.references import pinned_version
 from node.features.triggers.rows import DELIVERIES, Key, WebhookDelivery
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.features.triggers.state import DeleteRequestsCommand
 from node.features.triggers.stored_deliveries import without_request
+from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 SWEEP_INTERVAL_S: Final = 5.0
 _SWEEP_CHUNK_SIZE, _SWEEP_PAUSE_S = 20, 0.005

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from node.api.shared.writes.repeated import RetryCheck, check_rerun
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.executions import SENDER_KEY_SUFFIX, Program
-from node.coordinator.interface.state import PHASE_MASK, Execution, Gate, SegmentPhase
-from node.coordinator.interface.views import RetryOperation
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.operations import RetryOperation
+from node.coordinator.state.executions.execution import PHASE_MASK, Execution, Gate, SegmentPhase
+from node.coordinator.state.executions.idempotency_table import SENDER_KEY_SUFFIX
+from node.coordinator.state.executions.program import Program
 from node.errors import Conflict, ConsentRequired, Forbidden, NotFound, TooLarge
-from node.feature_levels import LEVEL_0_23
 from node.features.triggers import state as commands
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.privacy import has_personal_data, visible_part
@@ -28,10 +28,11 @@ from node.features.triggers.stored_deliveries import may_have_been_resent, witho
 from node.features.triggers.views import get_authorized_schedule
 from node.language import codec
 from node.language.messages import ControlPlan
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.fields import BigValue, Plain, Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _STARTED_MAX: Final = 1000
 """The most runs that one request can start. The leader finds the matches without yielding to its event loop."""

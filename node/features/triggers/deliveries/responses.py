@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from node.json_fields import Doc, Envelope, OmitIfNone, schema_name
+from node.schema.json_fields import Doc, Envelope, OmitIfNone, schema_name
 
 
 @schema_name("Taken")

@@ -12,15 +12,14 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from node import clocks
 from node.api.call import Call
 from node.api.connections import error_reply
 from node.api.responses.problems import ApiError, invalid_value
 from node.api.responses.replies import AnyReply, Reply, add_headers, as_json
 from node.api.router import Route
 from node.api.senders.parsing import TooManyFormFields, header_map
+from node.authorization.caller import Caller, set_caller
 from node.authorization.permissions import Permission
-from node.caller import Caller, set_caller
 from node.errors import (
     Forbidden,
     NotFound,
@@ -29,7 +28,6 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
 )
-from node.feature_levels import LEVEL_0_23
 from node.features.triggers.definition import definition_of
 from node.features.triggers.deliveries.redaction import redact_error, redact_request
 from node.features.triggers.deliveries.replies import cors_headers, preflight_reply
@@ -48,6 +46,8 @@ from node.features.triggers.listeners.queries import LISTENER_NAME, TEST_CALL_BY
 from node.features.triggers.webhooks.settings import METHODS, WebhookSettings
 from node.language import codec
 from node.language.values import Value
+from node.schema.feature_levels import LEVEL_0_23
+from node.system import clocks
 
 _PATH: Final = "/v1/hooks/{tenant}/{name}/{key}"
 _RESPONSES: Final = {200: "", 202: AcceptedDelivery}

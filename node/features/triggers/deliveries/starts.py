@@ -13,8 +13,8 @@ from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.problems import ApiError
 from node.api.senders.parsing import TooManyFormFields
-from node.caller import Caller
-from node.coordinator.interface.views import ExecutionView, StartRequest
+from node.authorization.caller import Caller
+from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import (
     Conflict,
     Overloaded,

@@ -20,15 +20,10 @@ from node.api.senders.deliveries import ParsedDelivery, id_in_0_23, read_deliver
 from node.api.senders.parsing import TooManyFormFields
 from node.api.senders.signatures import SignatureScheme
 from node.api.shared.rounded_decimals import refuse_rounded_start
-from node.caller import Caller
-from node.coordinator.interface.leader import LIMIT as CLIENTS_WAITING
-from node.coordinator.interface.views import (
-    TERMINAL,
-    ExecutionView,
-    StartRequest,
-    content_digest,
-    is_content_digest,
-)
+from node.authorization.caller import Caller
+from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
+from node.coordinator.idempotency import content_digest, is_content_digest
+from node.coordinator.leader.admission.waiting_clients import LIMIT as CLIENTS_WAITING
 from node.errors import (
     Conflict,
     NotFound,
@@ -36,7 +31,6 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
 )
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import INPUTS_BYTES_MAX, definition_of
 from node.features.triggers.deliveries.queries import (
     AwaitDeliveryOutcome,
@@ -56,6 +50,7 @@ from node.features.triggers.rows import DeliveryResponse, RunClaim
 from node.features.triggers.run_requests import evaluate_delivery_id
 from node.features.triggers.webhooks.settings import WebhookSettings
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.encryption import Encryptor
 
 RESULT_WAIT_S: Final = 60.0

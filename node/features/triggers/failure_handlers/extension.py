@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.interface.executions import format_step_error
-from node.coordinator.interface.extensions import EndObserver
-from node.coordinator.interface.leader_extensions import StartBlocker, WaitExplainer
-from node.coordinator.interface.rules import Transition, derived_id, initiator_of
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.tables import ROW_TIMER, TimerKey, TimerSet
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.reads.wait_explainer import StartBlocker, WaitExplainer
+from node.coordinator.run.approvals.initiators import initiator_of
+from node.coordinator.run.extension_points import EndObserver
+from node.coordinator.run.lifecycle.children import derived_id
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.journal import format_step_error
+from node.coordinator.state.state import State
+from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.features.triggers.failure_handlers import state as tables
 from node.features.triggers.failure_handlers.state import HANDLER_SETTINGS, PENDING_FAILURES, PendingFailure
 from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
 from node.language.v2.steps.control import DETACHED
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.classified_format import mask_classified_text
 from node.values.encrypted_format import ENCRYPTED_TEXT_MARKER
 

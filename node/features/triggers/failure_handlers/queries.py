@@ -9,15 +9,15 @@ from msgspec import Struct
 from node.api.shared.notifications import check_notify_workflow
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.authorization import workflow_of
-from node.coordinator.interface.runtime import scan_in_chunks
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import workflow_of
 from node.features.triggers.failure_handlers import state as tables
-from node.json_fields import Doc, NullIfEmpty, Timestamp, schema_name
+from node.schema.feature_levels import LEVEL_0_23
+from node.schema.json_fields import Doc, NullIfEmpty, Timestamp, schema_name
 from thaiyyal.api.workflows.names import split_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _LISTED_MAX: Final = 100
 

@@ -9,10 +9,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from node.api.shared.notifications import notification_request, start_notification
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.cluster.interfaces import ExecutionStarter
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.errors import ThaiyyalError
 from node.features.triggers.failure_handlers import state as tables
 from node.features.triggers.failure_handlers.state import HANDLER_SETTINGS, PENDING_FAILURES, PendingFailure

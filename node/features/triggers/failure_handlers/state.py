@@ -8,18 +8,14 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import ApplyContext, State
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    InternalCommand,
-    Reference,
-    RowMover,
-    Rows,
-    Table,
-)
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.references import Reference
+from node.coordinator.state.row_movers import RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 from node.language.versions.calls import FAILURE_HANDLER_INPUTS, SubWorkflowCall
+from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 pending_failures_max: Final = 10_000

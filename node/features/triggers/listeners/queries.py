@@ -16,7 +16,7 @@ from node.errors import NotFound, Overloaded
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 LISTENER_NAME: Final = "@test"
 """The name in the URL of a listener. No webhook can have it."""

@@ -18,9 +18,8 @@ from node.api.responses.render import to_json_data
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.engine import StartRequest
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_24
 from node.features.triggers.definition import ScheduleBody, ScheduleDefinition, definition_of
 from node.features.triggers.message_triggers.queries import (
     ClearLoss,
@@ -35,8 +34,9 @@ from node.features.triggers.queries import GetSchedule, ManualRunPlan
 from node.features.triggers.responses import ScheduleResponse
 from node.features.triggers.rows import RunClaim
 from node.features.triggers.validation import check_message_triggers_supported, validate_schedule
-from node.json_fields import Doc
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import Doc
 from thaiyyal.contract.triggers import position_bytes_max
 
 StartingPoint = Annotated[str, Meta(min_length=1, max_length=200, examples=["earliest", "latest"])]

@@ -11,11 +11,10 @@ from typing import Any, Final
 
 import msgspec
 
-from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.membership.facts import UnaryRpc
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.tables import encode
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.tables import encode
 from node.errors import ThaiyyalError
 from node.features.triggers.message_triggers.leader_state import (
     ConsumerRequirements,
@@ -31,6 +30,7 @@ from node.features.triggers.message_triggers.wire import (
     AssignmentRequest,
     AssignmentResponse,
 )
+from node.system.beat import until_beat
 
 _TAKEOVER_WAIT_S, _POLL_S = 3.0, 0.1
 """The time that a new leader waits for members to report, and its poll interval. Holders continue meanwhile."""

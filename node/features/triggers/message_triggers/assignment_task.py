@@ -24,7 +24,7 @@ from node.features.triggers.message_triggers.wire import (
     AssignmentReport,
     TriggerStatus,
 )
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
 from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerEventStream, TriggerReadOptions
 from thaiyyal._backoff import backoff_s
 

@@ -16,9 +16,8 @@ from node.api.ids import new_execution_id
 from node.api.shared.queries import GetDeclaredTypes
 from node.api.shared.rounded_decimals import refuse_rounded, request_types, values_of
 from node.cluster.payloads.queries import GetInputClassification
-from node.coordinator.interface.views import StartRequest
+from node.coordinator.engine import StartRequest
 from node.errors import Conflict, Overloaded, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
-from node.feature_levels import LEVEL_0_24
 from node.features.triggers.message_triggers.assignment_task import ConsumerContext, ReadSessionSuperseded
 from node.features.triggers.message_triggers.ledger import LedgerStep, PlannedLedgerStep
 from node.features.triggers.message_triggers.queries import (
@@ -31,6 +30,7 @@ from node.features.triggers.message_triggers.rows import PartitionKey, slice_of
 from node.features.triggers.message_triggers.start_requests import MessageStartBuilder, without_inputs
 from node.features.triggers.rows import RunClaim
 from node.language.messages import WorkflowClassification
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.classified_inputs import CLASSIFICATION_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 

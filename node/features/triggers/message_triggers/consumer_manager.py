@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.tables import encode
 from node.errors import Unavailable
 from node.features.triggers.message_triggers.assignment_task import (
     STOP_S,

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, Overloaded, ThaiyyalError
 from node.features.triggers.definition import definition_of
 from node.features.triggers.message_triggers.assignment_task import MessageSources, source_of

@@ -9,16 +9,16 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from node.coordinator.interface.scheduling import PACKAGE_LABEL, SANDBOX_LABEL, Labels, labels_of
+from node.coordinator.leader.scheduling.lanes import PACKAGE_LABEL, SANDBOX_LABEL, Labels, labels_of
 from node.features.triggers.message_triggers.rows import MessageTrigger
 from node.features.triggers.message_triggers.wire import AssignmentFailure, AssignmentKey, AssignmentReport
 from node.features.triggers.rows import Key
+from node.identity.sites import site_of
 from node.language.policies.policy import preference_score
-from node.sites import site_of
 
 if TYPE_CHECKING:
     from node.cluster.membership.facts import UnaryRpc
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 @dataclass(slots=True)

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import State
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.state import State
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, PossibleLoss
 from node.features.triggers.message_triggers.wire import WARNINGS_MAX
 from node.features.triggers.rows import Key
+from node.schema.feature_levels import LEVEL_0_24
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 DROPS_UNREAD: Final = {"mqtt.messages", "redis.stream"}
 """The triggers whose server often stores only a few messages. They read on beyond `schedules.waiting_max`.

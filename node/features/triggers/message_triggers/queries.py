@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from node.authorization.permissions import Permission
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.interface.commands import MESSAGE_REFUSED
-from node.coordinator.interface.tables import encode
+from node.coordinator.run.commands.starts import MESSAGE_REFUSED
+from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, Unavailable
 from node.features.triggers.definition import definition_of
 from node.features.triggers.input_mapping import DeclaredInputs
@@ -45,7 +45,7 @@ from node.values.fields import BigValue, Plain, Value
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _METHOD: Final = "engine.triggers"
 

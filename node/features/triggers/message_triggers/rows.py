@@ -9,15 +9,16 @@ from zlib import crc32
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.resources import PackageCatalog
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import RowLimit, RowMover, Rows, Table, TableOwner
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.resources.packages import PackageCatalog
+from node.coordinator.state.row_movers import RowLimit, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table, TableOwner
 from node.features.triggers.message_triggers.ledger import PartitionLedger
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key, PerScheduleRows
-from node.json_fields import Doc, Timestamp
 from node.language.packages.descriptions import PackageDescription
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import Doc, Timestamp
 
 TRIGGERS_MAX: Final = 10_000
 """The most message triggers in a cluster."""

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.caller import Caller
-from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.tables import encode
-from node.coordinator.interface.views import StartRequest
+from node.authorization.caller import Caller
+from node.coordinator.engine import StartRequest
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
 from node.features.triggers.definition import ScheduleDefinition
 from node.features.triggers.input_mapping import (

@@ -6,10 +6,11 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition, TriggerStart
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
+from node.coordinator.run.lifecycle.triggers import TriggerStart
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
 from node.features.triggers.message_triggers.losses import record_loss, record_pause
 from node.features.triggers.message_triggers.rows import (
@@ -24,6 +25,7 @@ from node.features.triggers.message_triggers.rows import (
     TriggerPartition,
 )
 from node.features.triggers.rows import Key, log_number_at
+from node.schema.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
 
 _CHANGED: Final = "the schedule was changed in the meantime"
 

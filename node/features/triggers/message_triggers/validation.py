@@ -6,10 +6,10 @@ from difflib import get_close_matches
 from secrets import token_hex
 from typing import TYPE_CHECKING, Literal
 
-from node.coordinator.interface.resources import PackageCatalog, connection_in
-from node.coordinator.interface.state import State
+from node.coordinator.state.resources.connections import connection_in
+from node.coordinator.state.resources.packages import PackageCatalog
+from node.coordinator.state.state import State
 from node.errors import Conflict, Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
 from node.features.triggers.definition import definition_of
 from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
 from node.features.triggers.message_triggers.subscription import TriggerSubscription
@@ -17,9 +17,10 @@ from node.features.triggers.rows import Key
 from node.features.triggers.run_lifecycle import SCHEDULES
 from node.language.packages.descriptions import PackageDescription
 from node.language.packages.schema_validation import validate_against_schema
+from node.schema.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 PositionPolicy = Literal["", "keep", "forget"]
 

@@ -27,10 +27,10 @@ from node.features.triggers.message_triggers.wire import (
     TriggerStatus,
 )
 from node.features.triggers.rows import Key
-from node.json_fields import After, Count, Doc, schema_name
+from node.schema.json_fields import After, Count, Doc, schema_name
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _WORST_FIRST: Final = get_args(TriggerStatus)
 

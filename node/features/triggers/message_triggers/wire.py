@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.json_fields import Timestamp
+from node.schema.json_fields import Timestamp
 from node.values.fields import Plain
 
 ASSIGN_METHOD: Final = "triggers.hold"

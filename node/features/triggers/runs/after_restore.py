@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import Refusal
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.features.triggers.definition import definition_of
 from node.features.triggers.lookups import previous_scheduled_time
 from node.features.triggers.rows import SCHEDULE_PROGRESS, Key
@@ -17,7 +17,7 @@ from node.features.triggers.run_requests import reads_since
 from node.features.triggers.runs.periods import open_periods
 from node.features.triggers.runs.progress import save_progress
 from node.features.triggers.runs.schedule_index import schedules_of
-from node.json_fields import Timestamp
+from node.schema.json_fields import Timestamp
 from node.values.encrypted_format import ENCRYPTED_MARKER
 
 

@@ -7,11 +7,15 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import TURN, TriggerOrigin
-from node.coordinator.interface.members import PauseInfo
-from node.coordinator.interface.rules import Transition, TriggerStart, unavailable_slots
-from node.coordinator.interface.state import CommandRefused, Gate, State
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.coordinator.run.lifecycle.admission import unavailable_slots
+from node.coordinator.run.lifecycle.triggers import TriggerStart
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.execution import Gate
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.slots import TURN
+from node.coordinator.state.state import State
 from node.features.triggers.backlog import backlog_of, is_too_large
 from node.features.triggers.definition import UNLIMITED
 from node.features.triggers.message_triggers.ledger import LedgerStep
@@ -33,6 +37,7 @@ from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.runs.waiting import unblock_dependents
 from node.features.triggers.stored_deliveries import record_resend, store_delivery
 from node.features.triggers.time_format import time_text
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 
 PAUSED_PREFIX: Final = "paused by "
 """Every refusal that is caused by a pause starts with this text, also on a leader of release 0.22.0."""

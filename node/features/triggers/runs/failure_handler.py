@@ -5,23 +5,21 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
+from node.authorization.tenants import key_of
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.resources import draw_of, resolve
-from node.coordinator.interface.rules import (
-    Transition,
-    accept,
-    begin,
-    end_execution,
-    record_routing,
-    uncombined_inputs,
-)
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.run.lifecycle.activation import accept
+from node.coordinator.run.lifecycle.admission import begin
+from node.coordinator.run.lifecycle.business_keys import uncombined_inputs
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.lifecycle.version_routing import record_routing
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.resources.workflows import draw_of, resolve
 from node.features.triggers.rows import Key
 from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.time_format import time_text
 from node.language import codec
 from node.language.messages import StepError
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.policy_keys import ROUTING_KEY_PREFIX, compute_keys_or_shared
 from thaiyyal.api.workflows.names import split_name
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition
+from node.coordinator.run.transition import Transition
 from node.features.triggers.rows import INCOMPLETE_RUNS, IncompleteRun, Key
 
 

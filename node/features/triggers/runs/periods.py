@@ -18,13 +18,13 @@ from math import inf
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.state import State
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.state import State
 from node.features.triggers.message_triggers.rows import TRIGGERS
 from node.features.triggers.rows import NAME, Backfill, Key, Period, RunClaim, ScheduleProgress
 from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.time_format import time_text
+from node.schema.feature_levels import LEVEL_0_24
 
 
 def open_periods(progress: ScheduleProgress) -> tuple[Period, ...]:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import MESSAGE_REFUSED
-from node.coordinator.interface.executions import TriggerOrigin
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import Execution, FeatureRecord
-from node.coordinator.interface.tables import encode
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.run.commands.starts import MESSAGE_REFUSED
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.tables import encode
 from node.features.triggers.backlog import add_to_backlog, release_backlog
 from node.features.triggers.message_triggers.losses import record_pause
 from node.features.triggers.message_triggers.rows import TRIGGERS
@@ -25,6 +25,7 @@ from node.features.triggers.rows import (
     timer_of,
 )
 from node.features.triggers.runs.schedule_index import schedules_of
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def save_progress(t: Transition, key: Key, progress: ScheduleProgress) -> None:

@@ -7,8 +7,8 @@ from typing import cast
 
 import msgspec
 
-from node.coordinator.interface.state import State
-from node.coordinator.interface.tables import PackedRows
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import PackedRows
 from node.features.triggers.rows import NAME, Key, Schedule
 
 

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from math import nextafter
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, TriggerOrigin, decided_status
-from node.coordinator.interface.rules import Transition, check_dependencies, end_execution
-from node.coordinator.interface.state import Execution, Gate, State
+from node.coordinator.run.lifecycle.admission import check_dependencies
+from node.coordinator.run.lifecycle.termination import end_execution
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.scopes import decided_status
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.state import State
 from node.features.triggers.rows import BACKFILLS, INCOMPLETE_RUNS, NAME, SCHEDULE_PROGRESS, Key
 from node.features.triggers.runs.schedule_index import schedules_of
 from node.features.triggers.time_format import time_text

@@ -11,7 +11,6 @@ from typing import Annotated, Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from node import clocks
 from node.api.call import Call
 from node.api.openapi.schema import CREATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS, Json
 from node.api.requests.bodies import RepeatWrites, ShortText, WorkflowObject, encode_json_value
@@ -24,7 +23,6 @@ from node.api.router import Route
 from node.authorization.evaluator import SOME
 from node.authorization.permissions import Permission
 from node.errors import NotFound, RequestInvalid
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.definition import ScheduleName, definition_of
 from node.features.triggers.deliveries.input_preview import DEFAULT_WEBHOOK, delivery_inputs
 from node.features.triggers.deliveries.queries import AwaitDeliveryOutcome, GetWebhook
@@ -52,9 +50,11 @@ from node.features.triggers.webhooks.responses import (
     TestInputsResponse,
     WebhookResponse,
 )
-from node.json_fields import Doc, Envelope, schema_name
 from node.language import codec
-from node.pages import Page
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.json_fields import Doc, Envelope, schema_name
+from node.schema.pages import Page
+from node.system import clocks
 
 WebhookPage = Annotated[Page[WebhookResponse], Envelope("WebhookPage", "items")]
 DeliveryList = Annotated[list[DeliveryResponseBody], Envelope("WebhookDeliveries", "items")]

@@ -14,7 +14,7 @@ from node.features.triggers.views import get_authorized_schedule
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class DeliveryView(Struct, frozen=True, array_like=True):

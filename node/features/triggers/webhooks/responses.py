@@ -12,7 +12,7 @@ from node.features.triggers.responses import LogEntryResponse, SchedulePause, Sc
 from node.features.triggers.views import ScheduleView
 from node.features.triggers.webhooks.definition import from_schedule
 from node.features.triggers.webhooks.queries import DeliveryView
-from node.json_fields import (
+from node.schema.json_fields import (
     Count,
     Doc,
     NullIfEmpty,

@@ -28,7 +28,7 @@ from node.features.workflows.migrations.state import (
     STOPPED,
     MigrationFindingGroup,
 )
-from node.json_fields import (
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,

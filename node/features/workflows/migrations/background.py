@@ -12,8 +12,9 @@ from itertools import islice
 from typing import Final, Self
 
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.tables import Command, encode
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.commands import Command
+from node.coordinator.state.tables import encode
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.preparation import MigrationPreparer, pending_executions
 from node.features.workflows.migrations.reasons import CannotMigrate
@@ -33,7 +34,7 @@ from node.features.workflows.migrations.state import (
     slice_of,
     target_of,
 )
-from node.supervisor import report_fault
+from node.supervision.supervisor import report_fault
 
 log = logging.getLogger(__name__)
 

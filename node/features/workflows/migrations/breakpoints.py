@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.coordinator.interface.extensions import pause_in
-from node.coordinator.interface.rules import Transition, drop_edit, park, unpark
-from node.coordinator.interface.state import Execution, Stage, paused_attempts_of, scope_at
+from node.coordinator.run.extension_points import pause_in
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.scopes import paused_attempts_of, scope_at
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.version_diff import VersionPair
 

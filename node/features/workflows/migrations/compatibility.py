@@ -9,10 +9,9 @@ from collections.abc import Callable
 from typing import Final
 
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.rules import leaves_doubt
-from node.coordinator.interface.state import (
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     AttemptKey,
@@ -21,10 +20,10 @@ from node.coordinator.interface.state import (
     Scope,
     SegmentPhase,
     Stage,
-    State,
-    scopes_of,
 )
-from node.feature_levels import LEVEL_0_24
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
 from node.features.workflows.migrations.function_calls import CallSteps, check_calls
 from node.features.workflows.migrations.function_replay import ReplayedCalls
 from node.features.workflows.migrations.layout import MigrationLayout, SettledSteps
@@ -37,6 +36,7 @@ from node.features.workflows.migrations.sagas import (
 )
 from node.features.workflows.migrations.version_diff import VersionPair
 from node.language.messages import WorkflowClassification
+from node.schema.feature_levels import LEVEL_0_24
 
 _WAITS: Final = frozenset({Stage.TIMER, Stage.SIGNAL, Stage.CHILD, Stage.BACKOFF})
 

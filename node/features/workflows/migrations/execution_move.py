@@ -11,38 +11,21 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import ENDED
-from node.coordinator.interface.executions import (
-    MIGRATED,
-    EntryKind,
-    JournalEntry,
-    Steps,
-    operation_entry,
-    steps_of,
-    workflow_slot_key,
-)
-from node.coordinator.interface.extensions import report_biased_outcome
-from node.coordinator.interface.rules import (
-    Transition,
-    abandon_or_cancel_child,
-    admit_waiters,
-    admit_with_slot,
-    close_approval,
-    derive_retry_state,
-    discard_loop_progress,
-    drop_edit,
-    input_replaced,
-    leave_gate,
-    make_ready,
-    open_segment,
-    park,
-    pause_ready_attempts,
-    redrive_dead_letter,
-    resume_paused_attempts,
-    scope_done,
-    unpark,
-)
-from node.coordinator.interface.state import (
+from node.coordinator.run.extension_points import report_biased_outcome
+from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
+from node.coordinator.run.lifecycle.activation import make_ready, open_segment
+from node.coordinator.run.lifecycle.admission import admit_with_slot
+from node.coordinator.run.lifecycle.attempts import drop_edit, park, unpark
+from node.coordinator.run.lifecycle.limits import admit_waiters
+from node.coordinator.run.lifecycle.resolution import scope_done
+from node.coordinator.run.lifecycle.termination import abandon_or_cancel_child, close_approval, leave_gate
+from node.coordinator.run.retries.dead_letters import redrive_dead_letter
+from node.coordinator.run.retries.legacy_retries import derive_retry_state
+from node.coordinator.run.retries.retry_tracking import input_replaced
+from node.coordinator.run.retries.saved_progress import discard_loop_progress
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.approval_request import ENDED
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -54,13 +37,19 @@ from node.coordinator.interface.state import (
     Scope,
     SegmentPhase,
     Stage,
-    held_bytes,
-    index_all_slots,
-    scopes_of,
-    times_migrated,
 )
-from node.coordinator.interface.tables import TimerKey, TimerSet
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.executions.journal import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    Steps,
+    operation_entry,
+    steps_of,
+)
+from node.coordinator.state.executions.scopes import held_bytes, scopes_of, times_migrated
+from node.coordinator.state.flow_control.slots import workflow_slot_key
+from node.coordinator.state.state import index_all_slots
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.function_calls import CallSteps, rename_calls
@@ -68,6 +57,7 @@ from node.features.workflows.migrations.inputs import MigratedInputs, with_defau
 from node.features.workflows.migrations.sagas import move_deadline, register_gained
 from node.features.workflows.migrations.version_diff import VersionPair
 from node.language.messages import TRY_BITS, try_number_of
+from node.schema.feature_levels import LEVEL_0_23
 
 
 def pause_for_migration(t: Transition, x: Execution) -> None:

@@ -9,9 +9,11 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import Program, RetryState, place_key
-from node.coordinator.interface.state import Compensation, Execution, Stage
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import RetryState, place_key
+from node.coordinator.state.executions.saga import Compensation
 from node.features.workflows.migrations.function_replay import ReplayedCalls
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.version_diff import VersionPair

@@ -12,13 +12,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.api.shared.function_replays import DATA_ERASED, FunctionReplay, FunctionReplayer
-from node.coordinator.interface.state import CallHistory, Execution
+from node.coordinator.state.executions.call_history import CallHistory
+from node.coordinator.state.executions.execution import Execution
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.language.plan import Plan
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _LOCATION_CHARS_MAX: Final = 300
 

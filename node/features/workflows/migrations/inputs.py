@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import Execution
+from node.coordinator.state.executions.execution import Execution
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.version_diff import VersionPair

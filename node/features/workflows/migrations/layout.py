@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from node.coordinator.interface.rules import decided_races, losers_of
-from node.coordinator.interface.state import LIVE, PHASE_MASK, Execution, SegmentPhase
+from node.coordinator.run.sagas.races import decided_races, losers_of
+from node.coordinator.state.executions.execution import LIVE, PHASE_MASK, Execution, SegmentPhase
 from node.features.workflows.migrations.reasons import CannotMigrate
 from node.features.workflows.migrations.version_diff import StepSources, VersionPair
 from node.language import codec

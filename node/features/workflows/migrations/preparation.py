@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.registry import belongs_to_workflow
-from node.coordinator.interface.runtime import scan_in_chunks, scan_lazily
-from node.coordinator.interface.state import Execution, SleepGroup, StoredDefinition
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.leader.chunked_scan import scan_in_chunks, scan_lazily
+from node.coordinator.leader.versions.callers import belongs_to_workflow
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.sleep import SleepGroup
+from node.coordinator.state.state import StoredDefinition
 from node.errors import ThaiyyalError
 from node.features.workflows.migrations.compatibility import check_continues
 from node.features.workflows.migrations.function_replay import (
@@ -29,7 +31,7 @@ from node.language.messages import ControlPlan
 from node.values.input_binding import InputBinder
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 async def pending_executions(

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of, own_tenant
 from node.cluster.rpc.queries import Mutation, Query
-from node.coordinator.interface.registry import belongs_to_workflow
+from node.coordinator.leader.versions.callers import belongs_to_workflow
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.inputs import check_defaults_visible
@@ -31,10 +32,9 @@ from node.features.workflows.migrations.state import (
     paused_by,
     total_counts,
 )
-from node.tenants import key_of, own_tenant
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 migration_named_max: Final = 1000
 """The most executions that a request or a dry run lists by ID."""

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.json_fields import Internal, NullIfEmpty
+from node.schema.json_fields import Internal, NullIfEmpty
 
 
 class MigrationFinding(Struct, frozen=True, array_like=True):

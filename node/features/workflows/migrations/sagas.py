@@ -9,10 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from node.coordinator.interface.executions import EntryKind, steps_of
-from node.coordinator.interface.rules import Transition, needs_of, suspend_timeout, with_retry_state
-from node.coordinator.interface.state import Compensation, Execution, Gate, Saga, State, scopes_of
-from node.coordinator.interface.tables import TimerKey, TimerSet
+from node.coordinator.run.lifecycle.timeouts import suspend_timeout
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.sagas.compensations import needs_of
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.execution import Execution, Gate
+from node.coordinator.state.executions.journal import EntryKind, steps_of
+from node.coordinator.state.executions.saga import Compensation, Saga
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import State
+from node.coordinator.state.timers import TimerKey, TimerSet
 from node.features.workflows.migrations.layout import SettledSteps
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import IndexedPlan, VersionPair

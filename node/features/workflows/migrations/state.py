@@ -13,23 +13,17 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.rules import Transition, remember_operation
-from node.coordinator.interface.state import Execution, Stage, State, scopes_of
-from node.coordinator.interface.tables import (
-    ROW_TIMER,
-    SLICES,
-    AuditDescription,
-    Command,
-    Conversion,
-    InternalCommand,
-    Refusal,
-    RowMover,
-    Rows,
-    Table,
-    TimerKey,
-    TimerSet,
-)
-from node.feature_levels import MIGRATIONS_LEVEL
+from node.authorization.tenants import key_of
+from node.coordinator.run.interventions.operation_rules import remember_operation
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import Conversion, RowMover
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import SLICES, Rows, Table
+from node.coordinator.state.timers import ROW_TIMER, TimerKey, TimerSet
 from node.features.workflows.migrations.compatibility import MigrationFit
 from node.features.workflows.migrations.execution_move import (
     move_execution,
@@ -40,8 +34,8 @@ from node.features.workflows.migrations.function_replay import ReplayedCalls, is
 from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
-from node.json_fields import Count, Doc, Flattened, schema_name
-from node.tenants import key_of
+from node.schema.feature_levels import MIGRATIONS_LEVEL
+from node.schema.json_fields import Count, Doc, Flattened, schema_name
 
 migration_held_max: Final = 100
 """The most executions that a migration pauses at once. The others keep running until their turn."""

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import Program
+from node.coordinator.state.executions.program import Program
 from node.language.analysis.step_equivalence import step_fingerprint
 from node.language.messages import Edge, StepPolicy
 from node.language.plan import Plan

@@ -43,13 +43,12 @@ from node.api.shared.queries import (
     RegisterWorkflowMutation,
 )
 from node.api.signatures import Response
+from node.authorization.caller import DRY_RUN, acting_as
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import DRY_RUN, acting_as
-from node.coordinator.interface.commands import stale_version_message
-from node.coordinator.interface.views import RegistrationOptions, WorkflowView
+from node.coordinator.engine import RegistrationOptions, WorkflowView
+from node.coordinator.run.commands.workflows import stale_version_message
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid
-from node.feature_levels import LABELS_LEVEL
 from node.features.workflows.registry.queries import (
     GetVersionUpTo,
     RegisterSigned,
@@ -65,9 +64,10 @@ from node.features.workflows.registry.responses import (
 )
 from node.features.workflows.registry.signed_files import parse_signed_file
 from node.features.workflows.registry.signing_keys import add_key, check_level, list_keys, remove_key
-from node.json_fields import Doc, from_fields
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
-from node.pages import Page
+from node.schema.feature_levels import LABELS_LEVEL
+from node.schema.json_fields import Doc, from_fields
+from node.schema.pages import Page
 
 __all__ = ["add_key", "list_keys", "remove_key"]  # Route discovery reads these from this module.
 

@@ -14,26 +14,26 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.caller import RECOVERY, current_caller
 from node.authorization.evaluator import TENANT
 from node.authorization.messages import format_policy_names
 from node.authorization.permissions import Permission
 from node.authorization.policies import GRANTS_RULE
 from node.authorization.signers import NAMESPACE
-from node.caller import RECOVERY, current_caller
+from node.authorization.tenants import own_tenant
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.interface.views import RegistrationOptions, WorkflowView
+from node.coordinator.engine import RegistrationOptions, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
-from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.features.workflows.registry import state
 from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
 from node.features.workflows.registry.state import SIGNERS, SigningKey
 from node.identity.sshsig import SshFormatError, SshSignature, fingerprint, read_signatures
-from node.json_fields import Flattened, schema_name
-from node.tenants import own_tenant
+from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
+from node.schema.json_fields import Flattened, schema_name
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 signatures_max: Final = 16
 """The most signatures of one file."""

@@ -6,8 +6,9 @@ from typing import Annotated, Any
 
 from msgspec import Raw, Struct
 
-from node.coordinator.interface.views import Compatibility, VersionStatus, WorkflowView
-from node.json_fields import (
+from node.coordinator.engine import Compatibility, VersionStatus, WorkflowView
+from node.language.packages.pins import pins_in, versions_of
+from node.schema.json_fields import (
     Count,
     Doc,
     Envelope,
@@ -19,8 +20,7 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.language.packages.pins import pins_in, versions_of
-from node.pages import Page
+from node.schema.pages import Page
 
 
 @schema_name("Workflow")

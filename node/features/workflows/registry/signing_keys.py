@@ -16,7 +16,6 @@ from node.api.router import Route
 from node.authorization.evaluator import TENANT
 from node.authorization.permissions import Permission
 from node.errors import AgreementNeeded, Conflict
-from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.features.workflows.registry.queries import (
     AddSigningKeyMutation,
     ListSigningKeys,
@@ -24,7 +23,8 @@ from node.features.workflows.registry.queries import (
     SigningKeyView,
 )
 from node.identity.sshsig import SshFormatError, fingerprint, read_key
-from node.json_fields import Doc, Envelope, JsonName
+from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
+from node.schema.json_fields import Doc, Envelope, JsonName
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@+-]{0,99}")
 _FINGERPRINT: Final = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")

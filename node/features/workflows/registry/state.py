@@ -9,18 +9,13 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import (
-    AuditDescription,
-    Command,
-    Refusal,
-    RowLimit,
-    RowMover,
-    Rows,
-    Table,
-)
-from node.feature_levels import SIGNED_WORKFLOWS_LEVEL
-from node.json_fields import Doc, JsonName, Timestamp
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.row_movers import RowLimit, RowMover
+from node.coordinator.state.tables import Rows, Table
+from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
+from node.schema.json_fields import Doc, JsonName, Timestamp
 
 
 class SigningKey(Struct, array_like=True, frozen=True, gc=False):

@@ -18,7 +18,7 @@ from node.api.responses.problems import invalid_query, invalid_value
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.views import Compatibility
+from node.coordinator.engine import Compatibility
 from node.features.workflows.releases import queries as q
 from node.features.workflows.releases.canary_options import (
     ByKey,
@@ -33,7 +33,7 @@ from node.features.workflows.releases.responses import (
     labels_response,
     use_response,
 )
-from node.json_fields import Doc
+from node.schema.json_fields import Doc
 from thaiyyal.api.workflows.names import LABEL_PATTERN, LABEL_RULE, LIVE
 
 TAG: Final = "releases"

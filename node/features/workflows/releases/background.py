@@ -11,13 +11,13 @@ from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, Self
 
-from node.beat import until_beat
-from node.caller import NODE_SUBJECT, Caller
+from node.authorization.caller import NODE_SUBJECT, Caller
+from node.authorization.tenants import name_of
 from node.cluster.background import BackgroundService, NodeContext
-from node.coordinator.interface.executions import active_s
-from node.coordinator.interface.leader import Coordinator
-from node.coordinator.interface.resources import CanaryRelease
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.resources.releases import CanaryRelease
 from node.errors import ThaiyyalError
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.state import (
@@ -28,7 +28,7 @@ from node.features.workflows.releases.state import (
 )
 from node.features.workflows.releases.table import COUNTS
 from node.features.workflows.releases.verdict_proposal import verdict_to_propose
-from node.tenants import name_of
+from node.system.beat import until_beat
 
 log: Final = logging.getLogger(__name__)
 

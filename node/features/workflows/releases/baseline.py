@@ -9,17 +9,21 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from node.coordinator.interface.executions import MIGRATED, EntryKind, active_s, migrations_of
-from node.coordinator.interface.registry import belongs_to_workflow
-from node.coordinator.interface.resources import OutcomeTally, StoredVersion
-from node.coordinator.interface.runtime import scan_lazily
-from node.coordinator.interface.state import Execution, State, decode_execution
-from node.coordinator.interface.stores import HistoryReader
+from node.authorization.tenants import name_of
+from node.coordinator.leader.chunked_scan import scan_lazily
+from node.coordinator.leader.versions.callers import belongs_to_workflow
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.executions.execution import Execution, decode_execution
+from node.coordinator.state.executions.journal import MIGRATED, EntryKind
+from node.coordinator.state.executions.migration_history import migrations_of
+from node.coordinator.state.resources.releases import OutcomeTally
+from node.coordinator.state.resources.workflows import StoredVersion
+from node.coordinator.state.state import State
+from node.coordinator.state.store.history import HistoryReader
 from node.features.workflows.releases.canary_analysis import slow_after_s
-from node.tenants import name_of
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 baseline_executions_max: Final = 1000
 """The number of the old version's most recent executions that form the baseline."""

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.resources import HELD, SHARE_SCALE, CanaryRelease, OutcomeTally
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.statistics import wilson
-from node.coordinator.interface.tables import SLICES
+from node.authorization.tenants import name_of
+from node.coordinator.prediction.proportions import wilson
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.resources.releases import HELD, SHARE_SCALE, CanaryRelease, OutcomeTally
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import SLICES
 from node.features.workflows.releases.table import COUNTS, release_s_max, sum_tallies
-from node.tenants import name_of
 
 SLOW_S_MIN: Final = 10.0
 SLOW_TIMES: Final = 3

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from zlib import crc32
 
-from node.coordinator.interface.executions import active_s
-from node.coordinator.interface.resources import CanaryRelease, OutcomeTally
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.tables import SLICES
+from node.authorization.tenants import key_of
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import SLICES
 from node.features.workflows.releases.table import COUNTS, ReleaseCounts
-from node.tenants import key_of
 
 
 def count_ended(t: Transition, x: Execution) -> None:

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from node.api.responses.problems import invalid_value
-from node.coordinator.interface.resources import SHARE_SCALE, ReleaseTerms
+from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
 from node.features.workflows.releases.table import release_s_max, release_steps_max
 
 CanaryShares = Annotated[

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from node.coordinator.interface.extensions import EndObserver, ExecutionIndex, VersionRouter
-from node.coordinator.interface.resources import StoredVersion, StoredWorkflow
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.tables import Command
+from node.authorization.tenants import key_of
+from node.coordinator.run.extension_points import EndObserver, VersionRouter
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
+from node.coordinator.state.state import ExecutionIndex, State
 from node.features.workflows.releases.canary_counts import count_dead, count_ended
 from node.features.workflows.releases.release_progress import end_experiment
 from node.features.workflows.releases.state import CountRefusedStart, release_running_message
 from node.features.workflows.releases.table import COUNTS
-from node.tenants import key_of
 from node.values.policy_keys import ROUTING_KEY_PREFIX
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 

@@ -7,36 +7,29 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.caller import DRY_RUN, acting_as, current_caller
+from node.authorization.caller import DRY_RUN, acting_as, current_caller
+from node.authorization.tenants import key_of, own_tenant
 from node.cluster.classified_data import classified_data
-from node.coordinator.interface.leader import refusal_error
-from node.coordinator.interface.registry import (
-    check_no_broken_callers,
-    check_nodes_available,
-    displayed_version,
-    find_registered,
-)
-from node.coordinator.interface.resources import (
-    SHARE_SCALE,
-    MoveAuthor,
-    OutcomeTally,
-    StoredWorkflow,
-    resolve,
-)
-from node.coordinator.interface.state import CommandRefused
-from node.coordinator.interface.tables import Refusal, encode
-from node.coordinator.interface.views import BrokenCaller, Compatibility
+from node.coordinator.engine import BrokenCaller, Compatibility
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.versions.callers import check_no_broken_callers
+from node.coordinator.leader.versions.node_requirements import check_nodes_available
+from node.coordinator.leader.versions.registry import displayed_version, find_registered
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import SHARE_SCALE, OutcomeTally
+from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow, resolve
+from node.coordinator.state.tables import encode
 from node.errors import Conflict
 from node.features.workflows.releases.baseline import read_baseline
 from node.features.workflows.releases.state import BeginRelease, LabelCommand
 from node.language.versions.calls import declared_inputs
 from node.language.versions.fingerprint import parse_definition_json
-from node.tenants import key_of, own_tenant
 from node.values.policy_keys import split_input_path
 from thaiyyal.api.workflows.names import VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class LabelMoveRequest(Struct, frozen=True, array_like=True):

@@ -7,28 +7,23 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of, own_tenant
 from node.cluster.rpc.queries import Mutation, OnceKey, Query
-from node.coordinator.interface.registry import WorkflowNodeUsage, find_registered, node_usage_of
-from node.coordinator.interface.resources import (
-    CanaryRelease,
-    LabelHistoryEntry,
-    OutcomeTally,
-    ReleaseTerms,
-    StoredWorkflow,
-    VersionLabel,
-)
-from node.coordinator.interface.views import Compatibility
+from node.coordinator.engine import Compatibility
+from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage, node_usage_of
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally, ReleaseTerms
+from node.coordinator.state.resources.workflows import LabelHistoryEntry, StoredWorkflow, VersionLabel
 from node.errors import Conflict
 from node.features.workflows.releases import canary_analysis, state
 from node.features.workflows.releases.label_moves import LabelMove, version_payload
 from node.features.workflows.releases.label_moves import LabelMoveRequest as LabelMoveRequest
 from node.features.workflows.releases.verdict_proposal import verdict_to_propose
-from node.tenants import key_of, own_tenant
 from node.values.fields import Plain
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class ReleaseView(Struct, frozen=True, array_like=True):

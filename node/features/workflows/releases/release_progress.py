@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import SHARE_SCALE, CanaryRelease, MoveAuthor, StoredWorkflow
-from node.coordinator.interface.state import ApplyContext, State
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
+from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow
+from node.coordinator.state.state import State
 from node.features.workflows.releases import canary_analysis
 
 _STATUS_BY_ACTION = {

@@ -6,12 +6,14 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from node.coordinator.interface.registry import WorkflowNodeUsage
-from node.coordinator.interface.resources import RUNNING, OutcomeTally, VersionLabel
-from node.coordinator.interface.views import Compatibility
+from node.coordinator.engine import Compatibility
+from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
+from node.coordinator.state.resources.releases import RUNNING, OutcomeTally
+from node.coordinator.state.resources.workflows import VersionLabel
 from node.features.workflows.releases.canary_analysis import bad_rate_interval
 from node.features.workflows.releases.queries import LabelsView, ReleaseView
-from node.json_fields import (
+from node.language.policies.placement import to_policy_fields
+from node.schema.json_fields import (
     Convert,
     Count,
     Doc,
@@ -25,7 +27,6 @@ from node.json_fields import (
     from_fields,
     schema_name,
 )
-from node.language.policies.placement import to_policy_fields
 from thaiyyal.api.workflows.names import LIVE
 
 

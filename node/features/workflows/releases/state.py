@@ -9,27 +9,32 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.resources import (
+from node.authorization.tenants import name_of
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import (
     HELD,
     RUNNING,
     SHARE_SCALE,
     CanaryRelease,
-    MoveAuthor,
     OutcomeTally,
     ReleaseTerms,
+)
+from node.coordinator.state.resources.workflows import (
+    MoveAuthor,
     StoredWorkflow,
     VersionLabel,
     labels_max,
     resolve,
 )
-from node.coordinator.interface.rules import Transition
-from node.coordinator.interface.state import ApplyContext, CommandResponse, State
-from node.coordinator.interface.tables import AuditDescription, Command, InternalCommand, Refusal
-from node.feature_levels import LABELS_LEVEL
+from node.coordinator.state.state import State
 from node.features.workflows.releases import canary_analysis, release_progress
 from node.features.workflows.releases.canary_counts import count_slow, counts_of
 from node.features.workflows.releases.table import COUNTS, CountsKey
-from node.tenants import name_of
+from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 _REFUSED_STARTS_MAX: Final = 16  # remembered per slice

@@ -7,10 +7,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.executions import oldest_first
-from node.coordinator.interface.resources import OutcomeTally
-from node.coordinator.interface.state import Execution, State
-from node.coordinator.interface.tables import Arrival, RowMover, Rows, Table, tenant_in_name
+from node.coordinator.state.executions.execution import Execution
+from node.coordinator.state.executions.execution_mover import oldest_first
+from node.coordinator.state.resources.releases import OutcomeTally
+from node.coordinator.state.row_movers import Arrival, RowMover, tenant_in_name
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
 
 release_steps_max: Final = 10
 """The maximum number of shares that a release steps through."""

@@ -7,9 +7,9 @@ withholds a proposal, so these rules can change without a new cluster feature le
 
 from __future__ import annotations
 
-from node.coordinator.interface.resources import CanaryRelease, OutcomeTally
-from node.coordinator.interface.state import State
-from node.coordinator.interface.statistics import wilson
+from node.coordinator.prediction.proportions import wilson
+from node.coordinator.state.resources.releases import CanaryRelease, OutcomeTally
+from node.coordinator.state.state import State
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.table import release_s_max
 

@@ -14,17 +14,26 @@ from node.api.requests.bodies import WorkflowId, WorkflowObject
 from node.api.route_spec import CHECKED_ON_LOOKUP
 from node.api.router import Route
 from node.authorization.permissions import Permission
-from node.coordinator.interface.definitions import CheckReport
+from node.coordinator.payload_validation import CheckReport
 from node.errors import Problem, RequestInvalid
-from node.feature_levels import LEVEL_0_24
 from node.features.workflows.validation.locations import ValidationFinding
 from node.features.workflows.validation.preflight import PreflightResult, run_preflight
 from node.features.workflows.validation.queries import CheckClassesExist, FindKeyProblems, ListVersionProblems
 from node.features.workflows.validation.stored_versions import VersionProblems
-from node.json_fields import Count, Doc, NullIfEmpty, OmitIfEmpty, OmitIfNone, Ref, from_fields, schema_name
 from node.language.loading.json_positions import TextPosition
 from node.language.loading.source import SourceInvalid, check_yaml_workflow, decode_text, read_source
 from node.language.packages.pins import versions_of
+from node.schema.feature_levels import LEVEL_0_24
+from node.schema.json_fields import (
+    Count,
+    Doc,
+    NullIfEmpty,
+    OmitIfEmpty,
+    OmitIfNone,
+    Ref,
+    from_fields,
+    schema_name,
+)
 from node.values.key_collisions import SCOPE_MISSING, unscoped_keys_in
 
 TAG: Final = "workflows"

@@ -9,13 +9,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from node.coordinator.interface.definitions import PythonStep, find_oversized_steps, python_steps
-from node.coordinator.interface.resources import HTTP
-from node.coordinator.interface.scheduling import is_python, labels_of
-from node.feature_levels import COST_LEVEL
-from node.feature_requirements import feature_requirements_of
+from node.coordinator.feature_requirements import feature_requirements_of
+from node.coordinator.leader.scheduling.lanes import labels_of
+from node.coordinator.leader.scheduling.sandbox_rules import is_python
+from node.coordinator.oversized_steps import find_oversized_steps
+from node.coordinator.remote_step_types import PythonStep, python_steps
+from node.coordinator.state.resources.connections import HTTP
 from node.features.workflows.validation.locations import ValidationFinding, locate_name
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
+from node.identity.sites import no_such_region, regions_of
 from node.language.errors import StepFailed
 from node.language.messages import SegmentPlan
 from node.language.plan import Plan
@@ -28,7 +30,7 @@ from node.language.steps.url_rules import UrlRefused, check_url, refusal_without
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.http import request_url_of
-from node.sites import no_such_region, regions_of
+from node.schema.feature_levels import COST_LEVEL
 from node.worker.capabilities import WorkerCapabilities
 
 _NODES_NAMED: Final = 3

@@ -13,7 +13,7 @@ from node.api.requests.bodies import without_lone_surrogates
 from node.api.shared.queries import GetWorkflow
 from node.authorization.evaluator import CLUSTER, PolicyResource
 from node.authorization.permissions import Permission
-from node.coordinator.interface.definitions import CheckReport, problems_max
+from node.coordinator.payload_validation import CheckReport, problems_max
 from node.errors import (
     AgreementNeeded,
     Forbidden,
@@ -23,7 +23,6 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.feature_levels import LABELS_LEVEL
 from node.features.workflows.validation.locations import PartialWorkflow, ValidationFinding, locate_problem
 from node.features.workflows.validation.obstacles import ObstacleChecker
 from node.features.workflows.validation.queries import ClusterReadiness, GetClusterReadiness
@@ -35,6 +34,7 @@ from node.language.policies.node_labels import placeholder_step_type
 from node.language.steps.base import StepType
 from node.language.v2.child_workflows import static_child_target, static_workflow_id
 from node.language.v2.shapes import has_template
+from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 children_max: Final = 50

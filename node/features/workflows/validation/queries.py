@@ -7,22 +7,20 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
+from node.authorization.tenants import own_tenant
 from node.cluster.rpc.queries import Query
-from node.coordinator.interface.definitions import (
-    MemberResources,
-    member_resources_of,
-    registration_key_problems,
-)
-from node.coordinator.interface.leader_extensions import ValueGuard
-from node.coordinator.interface.resources import links_in, types_in
+from node.coordinator.leader.security.value_guard import ValueGuard
+from node.coordinator.oversized_steps import MemberResources, member_resources_of
+from node.coordinator.shared_keys import registration_key_problems
+from node.coordinator.state.resources.connections import types_in
+from node.coordinator.state.resources.vault import links_in
 from node.features.workflows.validation.stored_versions import StoredVersionChecker, VersionProblems
 from node.identity.master_keys import ID_BYTES
-from node.tenants import own_tenant
 from node.values.key_collisions import KeyUse
 from node.worker.capabilities import WorkerCapabilities
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class CandidateWorker(Struct, frozen=True, array_like=True):

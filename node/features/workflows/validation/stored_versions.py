@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from msgspec import Struct
 
-from node.coordinator.interface.definitions import SharedKeys
-from node.coordinator.interface.leader_extensions import ValueGuard
-from node.coordinator.interface.runtime import scan_in_chunks
+from node.authorization.tenants import name_of
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.value_guard import ValueGuard
+from node.coordinator.shared_keys import SharedKeys
 from node.errors import Problem, RequestInvalid, ThaiyyalError
-from node.json_fields import Count, Doc, schema_name
-from node.tenants import name_of
+from node.schema.json_fields import Count, Doc, schema_name
 from node.values.key_collisions import KeyUse, unscoped_keys_in
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 _VERSIONS_MAX: Final = 100
 _COMPILE_S_MAX: Final = 3.0

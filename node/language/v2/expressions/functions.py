@@ -957,7 +957,7 @@ FUNCTIONS: dict[str, FunctionSpec] = {
 
 FUNCTIONS_ADDED_IN_0_23 = frozenset({"hmac"})
 FUNCTIONS_ADDED_IN_0_24 = frozenset({"escape", "raw"})
-"""A workflow can call these functions only when the whole cluster supports them (node/feature_requirements.py)."""
+"""A workflow can call these functions only when the whole cluster supports them."""
 
 _TEXT_FUNCTIONS = frozenset(
     {

@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller, acting_as, current_caller
 from node.authorization.evaluator import TENANT, AuthorizationDecision, PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import Caller, acting_as, current_caller
 from node.features.access.policies.background import CACHE_TTL_S, CallAuthorizationService
 from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants
 from tests.sim.coordinator.runtime.virtual_loop import run

@@ -11,13 +11,13 @@ from urllib.parse import urlsplit
 import pytest
 
 from node.api.shared.notifications import notification_request, start_notification
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.state.auth.principals import PRINCIPALS, Principal, Principals
-from node.feature_levels import LEVEL_0_23
 from node.features.analytics.slos.queries import PutSloMutation
 from node.features.analytics.slos.state import SLOS, SloTerms
 from node.features.cost.budgets.queries import PutBudgetMutation
 from node.features.cost.budgets.table import BUDGETS, BudgetTerms
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
 from tests.waiting import eventually

@@ -12,10 +12,10 @@ import pytest
 
 from node.api.auth.authentication import Unauthenticated
 from node.coordinator.state.refusal import Refusal
-from node.feature_levels import LEVEL_0_23
 from node.features.access.sessions import background, state
 from node.features.access.sessions.background import CACHE_S, SessionService
 from node.features.access.sessions.state import IDLE_S, LIFETIME_S, ConsoleSession, ConsoleSessions
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import EmbeddedNode, Endpoint, Tenant, embedded_node
 from tests.support.servers.oidc_issuer import Issuer, running_issuer
 from thaiyyal._transport.login_store import parse_login, save_login

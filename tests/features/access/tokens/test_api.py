@@ -18,8 +18,8 @@ from node.api.auth.local_access import LocalCredential
 from node.api.auth.rate_limits import CallerRateLimiter
 from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.router import Route
+from node.authorization.caller import current_caller
 from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
-from node.caller import current_caller
 from node.coordinator.operations import BreakerView
 from node.coordinator.state.auth.api_tokens import ApiToken, new_secret
 from node.errors import Unavailable

@@ -26,7 +26,7 @@ from node.features.access.workload_identity.queries import (
 )
 from node.features.access.workload_identity.state import get_issuer_state
 from node.identity.authority import make_key_and_csr, read_certificate
-from node.sites import NO_SITE
+from node.identity.sites import NO_SITE
 from node.worker.broker.access_broker import AccessBroker, StepRefused
 from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed

@@ -7,7 +7,7 @@ import sqlite3
 import pytest
 from msgspec.structs import replace
 
-from node.analytics_query import DataGap
+from node.api.shared.analytics_query import DataGap
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.features.analytics.process.engine import select_from_parts

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller, acting_as
 from node.authorization.evaluator import PolicyResource
 from node.authorization.permissions import Permission
-from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.pending_call import refusal_error
 from node.coordinator.leader.security.authorizer import Authorizer

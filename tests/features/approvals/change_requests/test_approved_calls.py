@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.api.audit.call_reports import is_read_only_route
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.state.audit.audit_records import record_of
 from node.features.access.policies.queries import PutPoliciesRequest
 from node.features.api import routes

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
 from node.features.access.policies.background import CallAuthorizationService

@@ -9,9 +9,10 @@ from urllib.parse import quote
 
 import pytest
 
-from node.coordinator.interface.state import Stage, scopes_of
-from node.feature_levels import LEVEL_0_23
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features.approvals.change_requests import involved_approvals
+from node.schema.feature_levels import LEVEL_0_23
 from tests.scenario.language_v2.test_decisions import waits
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as

@@ -6,8 +6,8 @@ import mmap
 import os
 import struct
 
-from node import clocks
 from node.coordinator.clock import SystemClock
+from node.system import clocks
 
 if "MOVED_CLOCK" in os.environ:  # Runners also load this module, but with their own environment.
     with open(os.environ["MOVED_CLOCK"], "rb") as _file:

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from cli.audit.commands.compliance import report_command
+from node.authorization.caller import RECOVERY, Caller
 from node.authorization.evaluator import UNNAMED
-from node.caller import RECOVERY, Caller
 from node.coordinator.run.commands import PutVaultRow, ReportCalls, SetTrust
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall

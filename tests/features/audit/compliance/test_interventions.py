@@ -11,13 +11,13 @@ import aiohttp
 import pytest
 
 from node.coordinator.state.audit.audit_records import record_of
-from node.feature_levels import LEVEL_0_23
 from node.features.audit.compliance.evidence_collector import collect_evidence
 from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
 from node.features.audit.compliance.signed_files import render_report_files
 from node.features.audit.storage.reader import AuditLog
 from node.features.executions.explanations.why import explain_execution
 from node.features.graphql.background import GraphqlResolverService
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.approvals_rig import approvals_node, request_as, token
 from tests.support.rigs.classified_data import flow, step
 from tests.waiting import until

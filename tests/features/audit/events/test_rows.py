@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.auth.api_tokens import ApiToken
 from node.features.access.tokens.state import CreateApiToken, RevokeApiToken

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.features.audit.log.call_buffer import KINDS_MAX, SINGLE_BURST, AuditCallBuffer
 

@@ -24,7 +24,7 @@ from node.features.audit.storage.files import SegmentFiles
 from node.features.audit.storage.index import BLOCK_RECORDS, SegmentDamaged
 from node.features.audit.storage.merkle import leaves_of, root_of
 from node.features.audit.storage.segments import BEFORE_ALL
-from node.helper_process import HelperProcess
+from node.supervision.helper_process import HelperProcess
 from tests.features.audit.log.voters_rig import HOUR_S, voters
 from tests.transcripts import transcribed
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import digest, link
 from node.coordinator.state.audit.audit_records import ReportedCall

@@ -10,7 +10,7 @@ import shutil
 import pytest
 from msgspec.json import encode
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Conflict, NotFound
 from node.features.audit.log.proofs import build_inclusion_proof

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from cli.doctor.audit_checks import findings
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_chain import START, extend_chain
 from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.cluster.partitions.directory import DEFAULT
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c

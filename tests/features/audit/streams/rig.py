@@ -9,18 +9,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from node.caller import Caller, LoggedCaller, acting_as
+from node.authorization.caller import Caller, LoggedCaller, acting_as
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit.audit_records import DONE, AuditRecord, ReportedCall, record_of
-from node.feature_levels import AUDIT_LOG_LEVEL
 from node.features.audit.storage.reader import AuditLog
 from node.features.audit.streams.background import AuditStreamManager
 from node.features.audit.streams.feed import StreamTiming
 from node.features.audit.streams.queries import GetAuditStream, PutAuditStreamRequest
 from node.features.audit.streams.state import STREAMS, AuditStream, AuditStreamSpec
 from node.features.audit.streams.views import StreamView
+from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from node.worker.settings import WorkerSettings
 from tests.unit.coordinator.rig import running
 from tests.waiting import until

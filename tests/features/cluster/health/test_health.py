@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.cluster.admin import MemberView
 from node.coordinator.state.store.history import HistoryReader
 from node.features.cluster.health.problems import ComponentFailure, HealthReport, member_health
-from node.supervisor import PARTITION
+from node.supervision.supervisor import PARTITION
 from tests.support.nodes.embedded_node import Tenant
 
 GIB, DAY_S = 1024**3, 86_400.0

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.errors import Unavailable
-from node.sites import Site
+from node.identity.sites import Site
 from tests.support.nodes.api_cluster import leader as leader
 from tests.support.nodes.api_cluster import members_of, override_member, serve_member, settled
 from tests.support.nodes.api_cluster import rig as rig

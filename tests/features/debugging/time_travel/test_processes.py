@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.cluster.rpc.wire import from_wire, to_wire
 from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, error_location
 from node.features.debugging.recordings.lineage.job import LineageJob

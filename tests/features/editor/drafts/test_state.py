@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.caller import person_of
+from node.authorization.caller import person_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import CommandRefused

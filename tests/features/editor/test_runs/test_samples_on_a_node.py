@@ -14,10 +14,10 @@ import pytest
 
 from node.api.responses.render import to_json_data
 from node.coordinator.compiler import language_compiler
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.planning.sample_definition import build_sample_run
 from node.features.editor.test_runs.planning.samples import read_sample
 from node.features.editor.test_runs.sample_runs.local import run_sample
+from node.schema.feature_levels import TEMPLATES_LEVEL
 from tests.features.editor.test_runs.conftest import EditorClient
 from tests.features.editor.test_runs.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
 from tests.support.nodes.embedded_node import run_cli

@@ -9,11 +9,11 @@ from node.features.notes import state
 
 from node.cluster.rpc.queries import Mutation, Query
 from node.errors import NotFound
-from node.json_fields import Timestamp, schema_name
+from node.schema.json_fields import Timestamp, schema_name
 from node.values.fields import Value
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 @schema_name("Note")

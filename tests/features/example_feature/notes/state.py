@@ -6,8 +6,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.interface.state import ApplyContext
-from node.coordinator.interface.tables import AuditDescription, Command, Refusal, Rows, Table
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
 
 NOTES_MAX: Final = 1_000
 

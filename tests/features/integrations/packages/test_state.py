@@ -12,7 +12,6 @@ from node.coordinator.state.resources.connections import StoredConnection
 from node.coordinator.state.resources.packages import StoredPackage, Wheel
 from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
-from node.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.features.integrations.packages import state
 from node.features.integrations.packages.state import AddPackage, DropVersionsWith, RemovePackage
 from node.language.packages.descriptions import (
@@ -20,6 +19,7 @@ from node.language.packages.descriptions import (
     PackageDescription,
     StepTypeDescription,
 )
+from node.schema.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
 from node.values.references import manifest_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, put

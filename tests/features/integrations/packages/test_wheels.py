@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from packaging.pylock import Pylock
 
 from node.coordinator.state.resources.packages import Wheel
-from node.disk import sha256_of
 from node.errors import Conflict, RequestInvalid, StorageFull
 from node.features.integrations.packages.folders import PackageFolders
 from node.features.integrations.packages.installation import wheels_for_machines
@@ -26,6 +25,7 @@ from node.features.integrations.packages.wheel_selection import NoCompatibleBuil
 from node.features.integrations.sources.errors import WheelsUnavailable
 from node.features.integrations.sources.package_index import PackageIndex, uv_platform
 from node.features.integrations.sources.package_wheels import WheelCollector
+from node.system.disk import sha256_of
 from tests.packages.servers.certificates import certificates
 from tests.support.samples.wheels import make_wheel
 from tests.support.servers.package_index import PASSWORD, package_index

@@ -9,7 +9,7 @@ import tempfile
 import msgspec
 from msgspec.structs import replace
 
-from node.analytics_query import AnalyticsResult, Freshness, result_type_of
+from node.api.shared.analytics_query import AnalyticsResult, Freshness, result_type_of
 from node.coordinator.leader.reads.duration_cache import DurationStats
 from node.features.analytics.row_builders.rows import add_rows
 from node.features.analytics.row_builders.timeline import PlanLookup

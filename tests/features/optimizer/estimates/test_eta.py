@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from cli.ui.output import range_text
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.reads import duration_cache
 from node.coordinator.leader.reads.duration_cache import (

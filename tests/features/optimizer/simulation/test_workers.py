@@ -16,7 +16,7 @@ from node.features.optimizer.simulation.arrivals import scale_arrivals
 from node.features.optimizer.simulation.messages import SimulationMember, WhatIfScenario
 from node.features.optimizer.simulation.runners import SimulatedRunnerPool
 from node.language.messages import ResourceSize
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from tests.features.optimizer.rig import SINCE, History, flow, step
 from tests.features.optimizer.simulation.rig import (
     WAY_S,

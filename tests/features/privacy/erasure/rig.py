@@ -11,7 +11,6 @@ from node.coordinator.run import commands as core
 from node.coordinator.settings import Settings
 from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.invariants import check_invariants
-from node.feature_levels import DATA_SUBJECTS_LEVEL
 from node.features.privacy.erasure import queries as q
 from node.features.privacy.erasure import state as c
 from node.features.privacy.erasure.driver import ErasureDriver
@@ -20,6 +19,7 @@ from node.features.privacy.erasure.rows import SCRUBS
 from node.features.privacy.protection.key_rows import key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold
 from node.language.messages import NewDataKey, RetryPolicy, StepPolicy
+from node.schema.feature_levels import DATA_SUBJECTS_LEVEL
 from node.values.class_keys import hash_subjects, new_seed
 from node.values.classified_format import encode_classes
 from node.values.key_row_format import KeyRow

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.interface.state import Gate
+from node.coordinator.state.executions.execution import Gate
 from node.features.triggers.message_triggers import flow_control
 from node.language.messages import Concurrency
 from tests.features.triggers import rig

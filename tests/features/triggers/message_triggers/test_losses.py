@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from cli.doctor.trigger_checks import findings
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.triggers.message_triggers import losses, reader
 from node.features.triggers.message_triggers.queries import ClearLoss
 from node.features.triggers.message_triggers.start_requests import _event_only_inputs
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from tests.features.triggers.message_triggers.brokers import Message
 from tests.features.triggers.message_triggers.rig import world
 from tests.features.triggers.message_triggers.test_flow_control import held, limit_waiting

@@ -12,6 +12,7 @@ from collections import Counter
 from functools import lru_cache
 from typing import Any
 
+from node.authorization.tenants import key_of as workflow_key
 from node.coordinator.compiler import language_compiler
 from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.leader.scheduling.ready_attempts import is_current, key_of
@@ -40,7 +41,6 @@ from node.language import codec
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import Services, Settings
 from node.language.values import from_json
-from node.tenants import key_of as workflow_key
 from tests.support.rigs.classified_data import step
 from tests.support.rigs.language_v2_rig import results
 from tests.unit.coordinator.plans import Machine

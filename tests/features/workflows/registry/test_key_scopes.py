@@ -9,8 +9,8 @@ import pytest
 
 from node.coordinator.leader.versions import registry
 from node.errors import Conflict, Unavailable
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.classified_data import flow, step
 from tests.support.rigs.language_v2_rig import level2

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cli.approvals.change_request_output import change_request_diff, change_text
 from node.api.shared.queries import RegisterWorkflowMutation
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.errors import Unsigned
 from node.features.workflows.registry.state import SIGNERS
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as

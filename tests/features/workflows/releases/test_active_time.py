@@ -8,11 +8,11 @@ from node.coordinator.state.executions.active_time import active_s
 from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor
-from node.feature_levels import LEVEL_0_23
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases.baseline import baseline_outcome
 from node.features.workflows.releases.state import BeginRelease
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, retrying, waits
 

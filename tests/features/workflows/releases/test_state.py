@@ -13,10 +13,10 @@ from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import decode_execution
 from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
 from node.coordinator.state.resources.workflows import MoveAuthor, draw_of, resolve
-from node.feature_levels import RECORDING_LEVEL
 from node.features.workflows.releases import canary_analysis
 from node.features.workflows.releases import state as r
 from node.language.messages import Concurrency
+from node.schema.feature_levels import RECORDING_LEVEL
 from tests.unit.coordinator.plans import Machine, chain, done, failed, put
 from tests.unit.coordinator.plans import start as starting
 

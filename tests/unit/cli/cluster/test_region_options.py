@@ -12,9 +12,9 @@ import pytest
 from cli.cluster.commands.tokens import start_line
 from cli.queues.commands.autoscale import _FleetFactory, _only_region
 from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes
+from node.identity.site_file import SITE_FILE, save_site
+from node.identity.sites import NO_SITE, Site
 from node.process.settings import NodeSettings
-from node.site_file import SITE_FILE, save_site
-from node.sites import NO_SITE, Site
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.cluster import test_cluster_commands
 from tests.unit.cli.cluster.test_autoscale import worker

@@ -14,10 +14,10 @@ import pytest
 
 import node.process.main
 from cli.server.start_options import start_settings
-from node.addresses import format_address, parse_address
 from node.identity.join_tokens import JoinToken
 from node.language.request_times import duration_s
 from node.process.settings import NodeSettings
+from node.system.addresses import format_address, parse_address
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 

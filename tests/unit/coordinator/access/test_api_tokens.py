@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.api.auth.authentication import Forbidden
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.cluster.leader_watch import LeaderWatch
 from node.coordinator.run import commands as c
 from node.coordinator.state.auth.access import AccessLimits, AccessTables, Quota

@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from node.authorization.caller import Caller, acting_as
 from node.authorization.evaluator import CLUSTER, SOME, TENANT, PolicyEvaluator, PolicyResource
 from node.authorization.permissions import Permission
 from node.authorization.policies import GRANTS_RULE, PolicyApprovalRequirement
-from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.security.authorization_context import DECISION_TTL_S
 from node.coordinator.leader.security.authorizer import Authorizer

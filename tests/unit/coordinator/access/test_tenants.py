@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
+from node.authorization.tenants import key_of, name_of
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import (
     ForkOperation,
@@ -22,7 +23,6 @@ from node.features.executions.calls.queries import ListCalls
 from node.features.executions.control.queries import operate
 from node.features.executions.explanations.why import explain_execution
 from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
-from node.tenants import key_of, name_of
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import Rig, running
 

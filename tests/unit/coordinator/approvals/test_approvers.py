@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run.approvals.decisions import (
     SignalStep,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.run.approvals.initiators import initiators_max
 from node.coordinator.run.interventions.operation_rules import build_fork

@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 import pytest
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.settings import Settings

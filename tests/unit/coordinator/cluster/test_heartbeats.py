@@ -8,9 +8,9 @@ import pytest
 
 from node.coordinator.leader.workers.heartbeats import HeartbeatMonitor, save_bytes_max
 from node.coordinator.run import commands as c
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.worker.messages import heartbeat_bytes_max
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual

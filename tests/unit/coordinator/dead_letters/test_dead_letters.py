@@ -19,11 +19,11 @@ from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.timers import TimerKey
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features.dead_letters.queries import DeadLetterFilter
 from node.features.dead_letters.views import matches
 from node.language import codec
 from node.language.messages import RetryPolicy, StepPolicy
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.error_texts import normalize_error_text
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, spawns, waits

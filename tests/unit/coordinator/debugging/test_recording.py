@@ -22,12 +22,12 @@ from node.coordinator.state.flow_control.breakers import BreakerName
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.tables import encode
-from node.feature_levels import RECORDING_LEVEL
 from node.features import schema
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec
 from node.language.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
+from node.schema.feature_levels import RECORDING_LEVEL
 from tests.patching import patches_for
 from tests.support.rigs.replay_checks import StateRecorder
 from tests.unit.coordinator.plans import Seg, make_plan, put, retrying, spawns, waits

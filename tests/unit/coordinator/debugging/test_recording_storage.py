@@ -25,9 +25,9 @@ from node.coordinator.state.store.recording_rows import ROW_BYTES
 from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
-from node.feature_levels import RECORDING_LEVEL
 from node.features import schema
 from node.language.messages import ClassifiedDataUse, NewDataKey, SegmentResult, StepError, Wait
+from node.schema.feature_levels import RECORDING_LEVEL
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, put, start
 

@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.operations import (
     ForkOperation,
     PauseOperation,

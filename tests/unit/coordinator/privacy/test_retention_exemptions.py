@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import pytest
 
+from node.authorization.tenants import key_of
 from node.cluster.leader_watch import LeaderWatch
 from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.store import history
@@ -15,7 +16,6 @@ from node.coordinator.state.tables import encode
 from node.features.executions.step_logs.background import StepLogService
 from node.features.executions.step_logs.retention_exemptions import retention_exempt_among
 from node.features.executions.step_logs.store import StepLogSettings
-from node.tenants import key_of
 from tests.features.executions.step_logs.test_store import line
 from tests.support.rigs.cluster_rig import Links, MemoryCalls
 from tests.unit.coordinator.plans import chain, done

@@ -7,7 +7,7 @@ import asyncio
 from node.features.queues.queries import GetPoolDemand, GetQueueDemand, SetQueuePaused
 from node.language.messages import Resources, ResourceSize, StepPolicy
 from node.language.policies.resources import GIB
-from node.resource_offer import ResourceOffer
+from node.schema.resource_offer import ResourceOffer
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
 from tests.unit.coordinator.queues.test_queue_demand import engine_of

@@ -7,9 +7,9 @@ import contextlib
 
 import pytest
 
-from node.feature_levels import REGIONS_LEVEL
 from node.features.regions.scheduling.leases import LEASE_EXTENSION_S, REMOVAL_GRACE_S, lease_extensions
-from node.sites import Site
+from node.identity.sites import Site
+from node.schema.feature_levels import REGIONS_LEVEL
 from node.worker.task_protocol import HeartbeatTakenFar
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import cluster_of, dispatch_only_to, stay_running, virtual

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from node.coordinator.run import commands as c
-from node.feature_levels import REGIONS_LEVEL
-from node.sites import NO_SITE, Site, site_of
+from node.identity.sites import NO_SITE, Site, site_of
+from node.schema.feature_levels import REGIONS_LEVEL
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.coordinator.cluster.test_members import HASH, answer, member, refusal, token, up
 from tests.unit.coordinator.plans import Machine

@@ -6,7 +6,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.lifecycle.business_keys import StartOptions, business_key_of
 from node.coordinator.state.executions.execution import encode_execution
 from node.coordinator.state.executions.start_options import KeyedSignal
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from tests.support.rigs.saga_rig import step, undoable, value, workflow
 
 A, B, C = (f"{number:026}" for number in (1, 2, 3))

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
@@ -38,12 +38,12 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import executions_without_next_step
 from node.errors import NotFound
-from node.feature_levels import BREAKPOINTS_LEVEL
 from node.features.debugging.breakpoints.state import AddBreakpoint
 from node.features.debugging.breakpoints.table import Breakpoint
 from node.features.executions.explanations.why import explain_execution
 from node.features.queues.queries import ForceBreakerState, ListBreakers
 from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait
+from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from tests.support.rigs.forwarding_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying

@@ -14,13 +14,13 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.executions.execution import Stage, spawn_of
 from node.coordinator.state.flow_control.slots import key_value
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_23
 from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
 from node.features.editor.test_runs.planning.context import ResolutionContext
 from node.features.editor.test_runs.planning.derive import derive_test_run
 from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow, parse_workflow_json
 from node.language import codec
 from node.language.steps.base import Services
+from node.schema.feature_levels import LEVEL_0_23
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import KeyScope
 from node.values.encryption import DataKey, TenantEncryptor

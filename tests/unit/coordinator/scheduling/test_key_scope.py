@@ -12,9 +12,9 @@ from node.coordinator.shared_keys import registration_key_problems
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.flow_control.keyed_state import owned_key, shared_key
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.key_collisions import KeyUse, key_uses_in
 from tests.unit.coordinator.plans import Machine, waits
 from tests.unit.coordinator.scheduling.test_slot_lending import ONE, Cluster, stages, step, workflow

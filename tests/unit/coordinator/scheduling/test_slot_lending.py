@@ -14,9 +14,9 @@ from node.coordinator.state.executions.execution import Execution, Gate, Stage
 from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import HOLDS_SLOT, State
-from node.feature_levels import LEVEL_0_23
 from node.language import codec
 from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
+from node.schema.feature_levels import LEVEL_0_23
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,

@@ -16,12 +16,12 @@ from node.coordinator.state.executions.scopes import scopes_of
 from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
 from node.errors import RequestInvalid
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.features import schema
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
 from node.language.v2.expressions.functions import FUNCTIONS, FunctionSpec
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.policy_keys import compute_keys_or_shared
 from tests.seeds import examples
 from tests.transcripts import transcribed

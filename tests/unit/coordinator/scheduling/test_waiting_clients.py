@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from node.caller import Caller, acting_as
+from node.authorization.caller import Caller, acting_as
 from node.coordinator.leader.admission.waiting_clients import BURST_S, CALM_S, TREND_S, WaitingClients
 from node.errors import Overloaded
 from node.language.messages import StepPolicy

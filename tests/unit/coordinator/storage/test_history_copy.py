@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from node.caller import Caller
+from node.authorization.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.replica import Replica

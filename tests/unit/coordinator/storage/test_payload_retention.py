@@ -6,7 +6,7 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.values.references import manifest_of
 from tests.unit.coordinator.plans import Machine, chain, done, start
 

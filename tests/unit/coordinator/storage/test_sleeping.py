@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from node.authorization.tenants import key_of
 from node.coordinator.engine import ExecutionView
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
@@ -21,11 +22,10 @@ from node.coordinator.state.store.retention_exemptions import RetentionExemption
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
 from node.errors import Overloaded, StorageFull, Unavailable
-from node.feature_levels import LEVEL_0_23
 from node.features import schema
 from node.features.analytics.slos.status import SloCountRequest, count_overdue
 from node.features.workflows.migrations.preparation import pending_executions
-from node.tenants import key_of
+from node.schema.feature_levels import LEVEL_0_23
 from tests.sim.coordinator.runtime import virtual_loop
 from tests.unit.coordinator.plans import Machine, Seg, done, image, make_plan, put, waits
 from tests.unit.coordinator.rig import MemoryLog, running

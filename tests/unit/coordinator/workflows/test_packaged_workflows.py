@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from node.api.shared.writes.resent import InDoubtCheck
 from node.coordinator.compiler import language_compiler
-from node.coordinator.interface.executions import Program
 from node.coordinator.run import commands as c
 from node.coordinator.run.retries import failures
+from node.coordinator.state.executions.program import Program
 from node.errors import Conflict, ConsentRequired
-from node.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.language import codec
 from node.language.messages import SegmentResult, StepError, Task
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
 from node.worker.messages import AttemptLoss
 from node.worker.task_errors import error_result
 from tests.support.samples.package_descriptions import acme, add, one_step, querying

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.debugging.time_travel.bundle_responses import BundleExecutionRequest, handle_request
-from node.coordinator.interface.usage import encode_usage
+from node.coordinator.state.cost.usage import encode_usage
 from node.coordinator.state.executions.execution import decode_execution, encode_execution
 from node.coordinator.state.executions.journal import EntryKind
 from node.errors import Conflict, NotFound

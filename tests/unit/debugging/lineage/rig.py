@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from functools import cache
 from urllib.parse import urlsplit
 
+from node.authorization.tenants import key_of
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
@@ -19,7 +20,6 @@ from node.language.steps.registry import LEVEL1
 from node.language.v2.expressions.operators import to_plain_value
 from node.language.v2.expressions.templates import to_template_text
 from node.language.values import from_json
-from node.tenants import key_of
 from tests.features.workflows.migrations.driver import TENANT, MigrationDriver
 from tests.support.rigs.replay_checks import RecordedStateReader, StateRecorder
 

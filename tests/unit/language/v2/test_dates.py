@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from benchmarks.history import source_of
-from node.feature_requirements import FUNCTION_LEVELS
+from node.coordinator.feature_requirements import FUNCTION_LEVELS
 from node.language.v2.expressions.functions import FUNCTIONS
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, emulate_release_0_1

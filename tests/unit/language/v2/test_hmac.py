@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from node.coordinator.compiler import language_compiler
-from node.feature_levels import LEVEL_0_23
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.values import Bytes
+from node.schema.feature_levels import LEVEL_0_23
 from tests.transcripts import transcribed
 
 KEY = "the-secret-key"

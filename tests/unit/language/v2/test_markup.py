@@ -10,8 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from node.feature_levels import LEVEL_0_24
-from node.feature_requirements import feature_requirements_of
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.language.analysis.mistakes import find_mistakes
 from node.language.loading.loader import load
 from node.language.packages.descriptions import StepTypeDescription
@@ -21,6 +20,7 @@ from node.language.steps.registry import LEVEL1
 from node.language.v2.expressions.escaping import SYNTAXES
 from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.steps.markup_templates import MarkupPlace, compile_markup_template
+from node.schema.feature_levels import LEVEL_0_24
 from tests.unit.language.v2.step_runs import run_step
 from tests.unit.language.v2.test_template_values import sent
 

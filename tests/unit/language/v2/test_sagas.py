@@ -7,9 +7,8 @@ import json
 
 import pytest
 
+from node.coordinator.feature_requirements import feature_requirements_of
 from node.errors import Problem
-from node.feature_levels import LEVEL_0_23
-from node.feature_requirements import feature_requirements_of
 from node.features.triggers.failure_handlers.state import SAMPLE_INPUTS
 from node.features.workflows.validation.locations import PartialWorkflow
 from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
@@ -24,6 +23,7 @@ from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import diff_definitions
 from node.language.versions.fingerprint import definition_fingerprint
 from node.language.versions.three_way_merge import merge_definitions
+from node.schema.feature_levels import LEVEL_0_23
 from tests.support.findings import findings_of
 from tests.support.rigs.saga_rig import step, undoable, workflow
 from tests.transcripts import transcribed

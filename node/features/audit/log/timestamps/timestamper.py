@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.coordinator.interface.leader import Coordinator
+from node.coordinator.coordinator import Coordinator
 from node.errors import Unavailable
 from node.features.audit.log.archive_format import build_statement
 from node.features.audit.log.state import StoreTimestamp

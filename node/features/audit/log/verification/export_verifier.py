@@ -19,7 +19,7 @@ import msgspec
 from cryptography import x509
 from msgspec import Raw, Struct
 
-from node.coordinator.interface.audit import HASH_BYTES, START, digest, link
+from node.coordinator.state.audit.audit_chain import HASH_BYTES, START, digest, link
 from node.identity.chain_signatures import (
     FORMAT,
     HashChainHead,

@@ -11,9 +11,13 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import STARTED, EntryKind
-from node.coordinator.interface.recordings import LookupKind, PriorRecord, RecordedRules, RecordSnapshot
-from node.coordinator.interface.state import Execution, Stage, decode_control, decode_execution, scopes_of
+from node.coordinator.run.encoded_values import STARTED
+from node.coordinator.run.recordings.recorded_events import LookupKind, PriorRecord, RecordSnapshot
+from node.coordinator.state.executions.execution import Execution, Stage, decode_execution
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.executions.scopes import scopes_of
+from node.coordinator.state.state import decode_control
 from node.errors import Forbidden, NotFound, NotRecorded, TooLarge
 from node.features.debugging.bundles.format.bundle import ALL_VALUES, DebugBundle
 from node.features.debugging.bundles.format.duration_redaction import DurationRedactor
@@ -46,7 +50,7 @@ _UNLIMITED: Final = 2**53
 
 
 class BundleDataSource(Protocol):
-    """The cluster's data as one caller may see it. Methods raise errors from node/errors.py."""
+    """The cluster's data as one caller may see it. Methods raise errors from node/errors/__init__.py."""
 
     masked: set[str]
 

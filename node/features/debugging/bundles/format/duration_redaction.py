@@ -12,11 +12,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import ApprovalRequest
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import EntryKind, JournalEntry, Program, steps_of
-from node.coordinator.interface.recordings import LookupKind, LookupResult
-from node.coordinator.interface.state import Attempt, Execution, InheritedProgress, LoopBody, Stage
+from node.coordinator.run import commands as c
+from node.coordinator.run.recordings.recorded_events import LookupKind, LookupResult
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.execution import Attempt, Execution, InheritedProgress, LoopBody, Stage
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, steps_of
+from node.coordinator.state.executions.program import Program
 from node.features.debugging.bundles.format.visitor import RecordingVisitor
 from node.features.debugging.bundles.format.vocabulary import PublicVocabulary
 from node.features.debugging.recordings.source import RecordingSource

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.state import Execution
+from node.coordinator.run import commands as c
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.executions.execution import Execution
 from node.features.debugging.bundles.format import file_limits as limits
 from node.features.debugging.recordings.source import AnyMove
 from node.language.loading.loader import edges_max, steps_max

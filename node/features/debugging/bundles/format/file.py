@@ -21,10 +21,12 @@ from zlib import crc32
 import msgspec
 from msgspec import Meta, Struct
 
-from node.coordinator.interface.executions import JournalEntry
-from node.coordinator.interface.recordings import PriorRecord, RecordingPart, encode_recorded_events
-from node.coordinator.interface.state import Execution, decode_control, decode_execution, encode_execution
-from node.coordinator.interface.tables import LEVEL
+from node.coordinator.run.recordings.recorded_events import PriorRecord
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.journal import JournalEntry
+from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
+from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.state import decode_control
 from node.errors import Conflict, TooLarge
 from node.features.debugging.bundles.format import file_limits as limits
 from node.features.debugging.bundles.format import json_text

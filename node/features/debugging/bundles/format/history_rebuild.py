@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import EntryKind, JournalEntry, operation_of
-from node.coordinator.interface.state import encode_execution
+from node.coordinator.state.executions.execution import encode_execution
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
 from node.language import codec

@@ -15,7 +15,7 @@ from itertools import count
 from string import ascii_letters, ascii_lowercase, digits
 from typing import Final
 
-from node.coordinator.interface.approvals import LOGIN_KINDS
+from node.coordinator.run.approvals.decisions import LOGIN_KINDS
 
 KEY_BYTES: Final = 32
 

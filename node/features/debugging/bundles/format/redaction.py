@@ -13,11 +13,11 @@ from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import BY_POLICY
-from node.coordinator.interface.resources import NO_DRAW
-from node.coordinator.interface.rules import RETRY_AFTER_S_MAX
-from node.coordinator.interface.state import Execution, LoopBody, LoopState
+from node.coordinator.run import commands as c
+from node.coordinator.run.retries.failures import RETRY_AFTER_S_MAX
+from node.coordinator.state.executions.deadletters import BY_POLICY
+from node.coordinator.state.executions.execution import Execution, LoopBody, LoopState
+from node.coordinator.state.resources.workflows import NO_DRAW
 from node.features.debugging.bundles.format.duration_redaction import DurationRedactor
 from node.features.debugging.bundles.format.placeholders import PlaceholderGenerator
 from node.features.debugging.bundles.format.value_selectors import Path

@@ -19,10 +19,10 @@ import msgspec
 from msgspec import inspect as types
 from msgspec.structs import astuple
 
-from node.coordinator.interface.executions import EntryKind
-from node.coordinator.interface.recordings import LookupKind
-from node.coordinator.interface.state import Execution, Stage
-from node.coordinator.interface.usage import encode_usage
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.state.cost.usage import encode_usage
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.journal import EntryKind
 from node.features.debugging.bundles.format import value_json
 from node.features.debugging.bundles.format.errors import quoted
 from node.language.codec import CodecError

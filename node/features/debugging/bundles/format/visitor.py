@@ -15,20 +15,16 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import (
-    STARTED,
-    EntryKind,
-    Finding,
-    JournalEntry,
-    letter_id,
-    operation_of,
-    steps_of,
-)
-from node.coordinator.interface.recordings import RecordingPart, encode_recorded_events
-from node.coordinator.interface.recordings import recorded_events as m
-from node.coordinator.interface.state import Execution, decode_control, decode_execution, encode_execution
-from node.coordinator.interface.usage import decode_usage, encode_usage
+from node.coordinator.run import commands as c
+from node.coordinator.run.encoded_values import STARTED
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.cost.usage import decode_usage, encode_usage
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.execution import Execution, decode_execution, encode_execution
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of, steps_of
+from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
+from node.coordinator.state.executions.retry_state import Finding
+from node.coordinator.state.state import decode_control
 from node.features.debugging.recordings.source import AnyMove, RecordingSource, decode_moves
 from node.language.messages import BREAKPOINT, ControlPlan
 

@@ -6,10 +6,11 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cache
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.recordings import SpawnedLoop
-from node.coordinator.interface.rules import undone_steps, writes_without_effect
-from node.coordinator.interface.state import LIVE, PHASE_MASK, LoopBody
-from node.coordinator.interface.views import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
+from node.coordinator.operations import ForkPreview, RepeatedWrite, ReusedResult, UpcomingStep
+from node.coordinator.run.recordings.recorded_events import SpawnedLoop
+from node.coordinator.run.retries.findings import writes_without_effect
+from node.coordinator.run.sagas.inheritance import undone_steps
+from node.coordinator.state.executions.execution import LIVE, PHASE_MASK, LoopBody
 from node.features.debugging.recordings.forks.graph import (
     DefinitionGraph,
     Path,

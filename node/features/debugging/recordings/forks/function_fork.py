@@ -10,21 +10,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.leader_extensions import PossibleApproval
-from node.coordinator.interface.rules import compensated_steps, rewound, supplied_results, why_not_rewound
-from node.coordinator.interface.state import (
-    NEVER,
-    Call,
-    CallEvent,
-    CallHistory,
-    EventKind,
-    Stage,
-    is_compensated,
-    scopes_of,
-)
-from node.coordinator.interface.views import RepeatedWrite, ReusedResult, UpcomingStep
+from node.coordinator.leader.operations.fork_planner import PossibleApproval
+from node.coordinator.operations import RepeatedWrite, ReusedResult, UpcomingStep
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.calls.rewind import rewound, why_not_rewound
+from node.coordinator.run.retries.findings import supplied_results
+from node.coordinator.run.sagas.inheritance import compensated_steps
+from node.coordinator.state.executions.call_history import NEVER, Call, CallEvent, CallHistory, EventKind
+from node.coordinator.state.executions.execution import Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import is_compensated, scopes_of
 from node.errors import Conflict
 from node.features.debugging.recordings.forks.graph import StepInRound, format_step_in_round
 from node.features.debugging.recordings.forks.source_progress import signals_of

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from node.coordinator.interface.executions import Program
+from node.coordinator.state.executions.program import Program
 from node.language.analysis.references import ReferenceFinder
 from node.language.analysis.state_uses import StateUse
 from node.language.analysis.step_equivalence import canonical_step_data, step_fingerprint

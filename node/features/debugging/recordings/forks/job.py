@@ -8,20 +8,25 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import APPROVAL, signal_steps_in
-from node.coordinator.interface.executions import Finding, Program, RetryState, place_key
-from node.coordinator.interface.leader_extensions import PossibleApproval, PreparedFork, parse_step_in_round
-from node.coordinator.interface.recordings import IN_RECORD, InheritedValues, SharedStateUpdate
-from node.coordinator.interface.rules import blank_fork, compensated_refusal, compensated_steps
-from node.coordinator.interface.state import (
+from node.coordinator.leader.operations.fork_planner import (
+    PossibleApproval,
+    PreparedFork,
+    parse_step_in_round,
+)
+from node.coordinator.operations import ForkPreview
+from node.coordinator.run.approvals.decisions import APPROVAL, signal_steps_in
+from node.coordinator.run.interventions.operation_rules import blank_fork
+from node.coordinator.run.recordings.recorded_events import IN_RECORD, InheritedValues, SharedStateUpdate
+from node.coordinator.run.sagas.inheritance import compensated_refusal, compensated_steps
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Execution,
-    StoredDefinition,
-    decode_control,
     decode_execution,
     encode_execution,
 )
-from node.coordinator.interface.views import ForkPreview
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import Finding, RetryState, place_key
+from node.coordinator.state.state import StoredDefinition, decode_control
 from node.errors import Conflict, NoSuchEvent, NotFound, NotRecorded
 from node.features.debugging.recordings.forks.forecast import (
     ForkOverrides,

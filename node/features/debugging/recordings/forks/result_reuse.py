@@ -11,19 +11,21 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.approvals import APPROVAL
-from node.coordinator.interface.executions import NIL, EntryKind, JournalEntry, encode_timings
-from node.coordinator.interface.recordings import SettledStep, SpawnedLoop
-from node.coordinator.interface.rules import decided_races, has_progress
-from node.coordinator.interface.state import (
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.recordings.recorded_events import SettledStep, SpawnedLoop
+from node.coordinator.run.retries.saved_progress import has_progress
+from node.coordinator.run.sagas.races import decided_races
+from node.coordinator.state.executions.execution import (
     LIVE,
     PHASE_MASK,
     InheritedProgress,
     LoopBody,
     SavedLoopProgress,
     SegmentPhase,
-    partial_body_bytes,
 )
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings
+from node.coordinator.state.executions.scopes import partial_body_bytes
 from node.errors import Conflict
 from node.features.debugging.recordings.forks.graph import (
     DefinitionDifferences,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from node.coordinator.interface.recordings import SharedStateUpdate
+from node.coordinator.run.recordings.recorded_events import SharedStateUpdate
 from node.features.debugging.recordings.forks.graph import DefinitionGraph
 from node.features.debugging.recordings.forks.source_progress import SourceProgress
 from node.language.analysis.state_uses import first_state_dependency

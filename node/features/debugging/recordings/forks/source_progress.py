@@ -8,8 +8,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.executions import NIL
-from node.coordinator.interface.recordings import (
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.recordings.recorded_events import (
     LookupKind,
     PriorRecord,
     RecordSnapshot,
@@ -17,8 +18,8 @@ from node.coordinator.interface.recordings import (
     SharedStateUpdate,
     SpawnedLoop,
 )
-from node.coordinator.interface.rules import supplied_results
-from node.coordinator.interface.state import (
+from node.coordinator.run.retries.findings import supplied_results
+from node.coordinator.state.executions.execution import (
     PHASE_MASK,
     Attempt,
     Execution,
@@ -26,12 +27,10 @@ from node.coordinator.interface.state import (
     Scope,
     SegmentPhase,
     Stage,
-    StoredDefinition,
-    scopes_of,
     spawn_of,
-    steps_given,
 )
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.state.executions.scopes import scopes_of, steps_given
+from node.coordinator.state.state import StoredDefinition
 from node.features.debugging.recordings.forks.graph import DefinitionGraph, Path, StepInRound
 from node.features.debugging.recordings.player import AcceptedReport
 from node.features.debugging.recordings.timeline import Timeline, TimelineTurn

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from node.coordinator.interface.executions import Program
-from node.coordinator.interface.recordings import RecordSnapshot, SpawnedLoop
-from node.coordinator.interface.rules import PROGRESS
-from node.coordinator.interface.state import Execution, Stage, scopes_of
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
+from node.coordinator.run.recordings.recorded_events import RecordSnapshot, SpawnedLoop
+from node.coordinator.state.executions.execution import Execution, Stage
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.scopes import scopes_of
 from node.features.debugging.recordings.forks.graph import StepInRound
 from node.features.debugging.recordings.timeline import Timeline
 from node.language.messages import BREAKPOINT

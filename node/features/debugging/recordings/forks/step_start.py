@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final
 
-from node.coordinator.interface.approvals import signal_steps_in
-from node.coordinator.interface.rules import compensated_steps
+from node.coordinator.run.approvals.decisions import signal_steps_in
+from node.coordinator.run.sagas.inheritance import compensated_steps
 from node.errors import Conflict
 from node.features.debugging.recordings.forks.graph import DefinitionGraph, StepInRound, format_step_in_round
 from node.features.debugging.recordings.forks.source_progress import GraphLookup, SourceProgress, is_within

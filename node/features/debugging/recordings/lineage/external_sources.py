@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Final
 from urllib.parse import unquote
 
-from node.coordinator.interface.commands import commands as c
-from node.coordinator.interface.executions import RECEIVED
-from node.coordinator.interface.recordings import CommandApplied
-from node.coordinator.interface.state import scope_at
+from node.coordinator.run import commands as c
+from node.coordinator.run.encoded_values import RECEIVED
+from node.coordinator.run.recordings.recorded_events import CommandApplied
+from node.coordinator.state.executions.scopes import scope_at
 from node.features.debugging.recordings.lineage.clues import ResolvedClue
 from node.features.debugging.recordings.lineage.step_rules import StepTraceContext
 from node.features.debugging.recordings.timeline import Timeline, TimelineResult, TimelineTurn

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Struct
 
 from node.features.debugging.recordings.responses import RoundPath, ValueName
-from node.json_fields import Count, Doc, Internal, OmitIfEmpty, OmitIfNone
+from node.schema.json_fields import Count, Doc, Internal, OmitIfEmpty, OmitIfNone
 from node.values.fields import BigValue
 
 LineageKind = Literal[

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from node.coordinator.interface.views import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent
 from node.errors import ThaiyyalError
 from node.features.debugging.recordings.inspector import ExecutionInspector, ExecutionPosition
 from node.features.debugging.recordings.ledger import LoopRound

@@ -11,8 +11,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.cluster.classified_data import ReleasedKeys, classified_data
-from node.coordinator.interface.state import Execution, encode_execution
-from node.coordinator.interface.tables import encode
+from node.coordinator.state.executions.execution import Execution, encode_execution
+from node.coordinator.state.tables import encode
 from node.errors import NotFound, TooLarge
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process import messages as m
@@ -22,7 +22,7 @@ from node.values.classified_format import ROW_BYTES, KeyScope
 from node.worker.settings import language_settings_to_plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 ProvidedData = tuple[Any, Sequence[Struct]]
 """A response and its pieces."""
@@ -61,7 +61,7 @@ class JobDataProvider:
         """The (row, data class) pairs that the caller is recorded as having read."""
 
     async def provide(self, request: m.DataRequest) -> ProvidedData:
-        """Serve one request. Raises errors from node/errors.py."""
+        """Serve one request. Raises errors from node/errors/__init__.py."""
         if isinstance(request, m.SourceRequest):
             return await self._source(request)
         if isinstance(request, m.LanguageRequest):

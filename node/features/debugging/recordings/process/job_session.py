@@ -9,15 +9,15 @@ from typing import Any, Final
 import msgspec
 
 from node.errors import ThaiyyalError, TooLarge, Unavailable
-from node.failure import serialize_error
+from node.errors.serialization import serialize_error
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process import messages as m
 from node.features.debugging.recordings.process.data_provider import JobDataProvider
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperProcess,
 )
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import Raw, Struct
 
-from node.failure import SerializedError
+from node.errors.serialization import SerializedError
 from node.language.packages.descriptions import PackageDescription
 from node.language.steps.base import StepParameters
 from node.values.classified_format import KeyScope

@@ -14,19 +14,19 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from node.errors import NotRecorded, Overloaded, Unavailable
-from node.failure import deserialize_error
-from node.feature_levels import RECORDING_LEVEL
+from node.errors.serialization import deserialize_error
 from node.features.debugging.recordings.jobs import RecordingJob, job_result_type
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.data_provider import JobDataProvider, JobResources
 from node.features.debugging.recordings.process.job_session import JobSession
 from node.features.debugging.recordings.process.messages import JobFinished
-from node.helper_process import (
+from node.schema.feature_levels import RECORDING_LEVEL
+from node.supervision.helper_process import (
     SupervisedHelper,
 )
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from node.cluster.classified_data import ReleasedKeys
-from node.coordinator.interface.recordings import RecordingPart
+from node.coordinator.state.executions.recordings import RecordingPart
 from node.errors import NotFound, Unavailable
-from node.failure import SerializedError, deserialize_error
+from node.errors.serialization import SerializedError, deserialize_error
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.plans import compile_for_inspection
 from node.features.debugging.recordings.process import messages as m
@@ -28,11 +28,11 @@ from node.features.debugging.recordings.process.timeline_cache import (
 )
 from node.features.debugging.recordings.source import RecordingSource
 from node.features.debugging.recordings.timeline import Timeline
-from node.framing import read_from_node, write_to_node
 from node.language import codec
 from node.language.packages.pins import pins_in
 from node.language.plan import Plan
 from node.language.values import Value
+from node.supervision.framing import read_from_node, write_to_node
 from node.values.class_keys import ClassKeys
 from node.values.classified_format import (
     KeyScope,

@@ -22,14 +22,14 @@ from typing import Any, Final
 import msgspec
 
 from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
-from node.failure import serialize_error
+from node.errors.serialization import serialize_error
 from node.features import schema
 from node.features.debugging.recordings.jobs import RecordingJob
 from node.features.debugging.recordings.process import limits
 from node.features.debugging.recordings.process.messages import JobFinished, JobRequest
 from node.features.debugging.recordings.process.reader import ClusterRecordingReader, PlanCache
 from node.features.debugging.recordings.process.timeline_cache import TimelineCache
-from node.framing import (
+from node.supervision.framing import (
     read_from_node,
     report_ready,
     write_to_node,

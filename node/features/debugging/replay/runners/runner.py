@@ -12,7 +12,6 @@ from typing import Final, Self
 
 import msgspec
 
-from node.descriptors import open_memory
 from node.errors import TooLarge
 from node.features.debugging.replay.change import ReplayChange
 from node.features.debugging.replay.runners import limits
@@ -30,12 +29,13 @@ from node.features.debugging.replay.runners.messages import (
     ReplayRunnerStatus,
 )
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict
-from node.framing import (
+from node.supervision.framing import (
     encode_frame,
 )
-from node.helper_process import (
+from node.supervision.helper_process import (
     HelperProcess,
 )
+from node.system.descriptors import open_memory
 
 _PIECE_BYTES: Final = 65_536
 _OUTPUT_TAIL_CHARS: Final = 300

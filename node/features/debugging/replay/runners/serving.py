@@ -21,9 +21,9 @@ from typing import Final, NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.interface.definitions import check_payload
-from node.coordinator.interface.state import decode_execution
-from node.coordinator.interface.views import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.coordinator.payload_validation import check_payload
+from node.coordinator.state.executions.execution import decode_execution
 from node.errors import NotRecorded, ThaiyyalError
 from node.features import schema
 from node.features.debugging.bundles.format.file import unpack_bundle
@@ -43,16 +43,16 @@ from node.features.debugging.replay.runners.messages import (
     ReplayRunnerSetup,
 )
 from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict, VerdictOutcome
-from node.framing import (
-    node_stream,
-    read_frame,
-    write_to_node,
-)
 from node.language.loading.loader import read_workflow_id
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
 from node.language.steps.registry import LEVEL1
 from node.language.versions.fingerprint import parse_definition_json
+from node.supervision.framing import (
+    node_stream,
+    read_frame,
+    write_to_node,
+)
 from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
 from thaiyyal.host.limits import confine
 

@@ -13,15 +13,15 @@ from node.api.call import Call
 from node.api.ids import new_execution_id
 from node.api.responses.render import value_json
 from node.api.responses.replies import Reply, as_json
+from node.authorization.caller import acting_as, current_caller
 from node.authorization.permissions import Permission
-from node.caller import acting_as, current_caller
 from node.cluster.background import BackgroundService
 from node.cluster.payloads.offload import offload_if_large
-from node.coordinator.interface.views import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
+from node.coordinator.engine import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
 from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
-from node.feature_levels import TEMPLATES_LEVEL
 from node.features.editor.test_runs.sample_runs.queries import GetVerdict
-from node.json_fields import Doc
+from node.schema.feature_levels import TEMPLATES_LEVEL
+from node.schema.json_fields import Doc
 from node.telemetry.trace_ids import current_trace
 
 SAMPLE_TAG: Final = "sample"

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from node.coordinator.interface.views import ExecutionView
+from node.coordinator.engine import ExecutionView
 from node.features.editor.test_runs.planning.verdicts import (
     FinishedSampleRun,
     SampleStepRun,

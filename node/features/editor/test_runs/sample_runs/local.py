@@ -12,10 +12,10 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from node.coordinator.interface.definitions import CompiledDefinition
-from node.coordinator.interface.in_process import InProcessEngine
-from node.coordinator.interface.runtime import SystemClock
-from node.coordinator.interface.tasks import nobody_runs, view_of
+from node.coordinator.clock import SystemClock
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.features import schema
 from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json
 from node.features.editor.test_runs.planning.sample_definition import NO_TYPES, build_sample_run

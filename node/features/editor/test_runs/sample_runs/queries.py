@@ -11,7 +11,7 @@ from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.values.fields import BigValue, Plain
 
 if TYPE_CHECKING:
-    from node.coordinator.interface.leader import Coordinator
+    from node.coordinator.coordinator import Coordinator
 
 
 class VerdictResponse(Struct, frozen=True, array_like=True):

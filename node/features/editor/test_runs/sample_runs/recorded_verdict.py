@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from node.coordinator.interface.tasks import nobody_runs, view_of
+from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.errors import Forbidden, NotFound, NotRecorded
 from node.features.debugging.recordings.jobs import RecordingJob, RecordingReader
 from node.features.editor.test_runs.planning.verdicts import build_verdict

@@ -7,7 +7,7 @@ from typing import Any
 
 import uvloop
 
-from node.beat import phase_of_wall_clock
+from node.system.beat import phase_of_wall_clock
 
 
 class EventLoop(uvloop.Loop):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.caller import DEFAULT_TENANT, current_caller
+from node.authorization.caller import DEFAULT_TENANT, current_caller
 
 _SEPARATOR: Final = "/"  # cannot occur in a tenant name
 

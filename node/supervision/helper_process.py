@@ -24,9 +24,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from subprocess import DEVNULL, Popen
 from typing import Final, Literal, Self
 
-from node.descriptors import open_process
 from node.errors import TooLarge, Unavailable
-from node.framing import FrameTooLarge, receive_frame
+from node.supervision.framing import FrameTooLarge, receive_frame
+from node.system.descriptors import open_process
 
 Detach = Literal["session", "group"] | None
 """Gives a child its own session or process group, so that Ctrl-C does not reach it.

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from node.errors import ThaiyyalError
+from node.identity.sites import NO_SITE, Site, describe_site_conflict
 from node.language.policies.regions import checked_region
-from node.sites import NO_SITE, Site, describe_site_conflict
 
 SITE_FILE: Final = "site.json"
 _FILE_BYTES_MAX: Final = 4096

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Final
 
-from node import clocks
+from node.system import clocks
 from node.telemetry.logs import logged_partition
 from thaiyyal._backoff import Backoff
 

@@ -11,7 +11,7 @@ import asyncio
 import math
 from typing import Final
 
-from node import clocks
+from node.system import clocks
 
 BEAT_S: Final = 1.0
 HALF_BEAT_S: Final = BEAT_S / 2

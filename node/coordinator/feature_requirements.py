@@ -11,22 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from node.feature_levels import (
-    ANALYTICS_LEVEL,
-    APPROVAL_FORMS_LEVEL,
-    APPROVAL_QUORUM_LEVEL,
-    CLASSIFICATION_LEVEL,
-    COST_LEVEL,
-    INPUT_FORMS_LEVEL,
-    LABELS_LEVEL,
-    LEVEL_0_23,
-    LEVEL_0_24,
-    PACKAGES_LEVEL,
-    POLICY_LABELS_LEVEL,
-    REGIONS_LEVEL,
-    TEMPLATES_LEVEL,
-    TEST_RUNS_LEVEL,
-)
 from node.language.definition import Definition
 from node.language.messages import ControlPlan, StepPolicy
 from node.language.mocks.provided_results import GIVEN, TEST_RUN_KEY
@@ -43,6 +27,22 @@ from node.language.v2.steps.analytics import is_analytics_step
 from node.language.v2.steps.code import CODE, is_code_step
 from node.language.v2.steps.lifecycle import is_built_in
 from node.language.v2.steps.tags import SET_TAGS
+from node.schema.feature_levels import (
+    ANALYTICS_LEVEL,
+    APPROVAL_FORMS_LEVEL,
+    APPROVAL_QUORUM_LEVEL,
+    CLASSIFICATION_LEVEL,
+    COST_LEVEL,
+    INPUT_FORMS_LEVEL,
+    LABELS_LEVEL,
+    LEVEL_0_23,
+    LEVEL_0_24,
+    PACKAGES_LEVEL,
+    POLICY_LABELS_LEVEL,
+    REGIONS_LEVEL,
+    TEMPLATES_LEVEL,
+    TEST_RUNS_LEVEL,
+)
 
 FUNCTION_LEVELS: Final = dict.fromkeys(FUNCTIONS_ADDED_IN_0_23, LEVEL_0_23) | dict.fromkeys(
     FUNCTIONS_ADDED_IN_0_24, LEVEL_0_24

@@ -24,7 +24,7 @@ from typing import Annotated, Any, ClassVar, Final, Protocol, get_args
 
 from msgspec import Struct
 
-from node.json_fields import After, Count, Doc, Internal, OmitIfEmpty, Timestamp, schema_name
+from node.schema.json_fields import After, Count, Doc, Internal, OmitIfEmpty, Timestamp, schema_name
 
 query_s_max: Final = 30.0
 """The time after which a query's process is killed."""

@@ -23,7 +23,7 @@ def build() -> dict[str, str]:
     try:
         found: dict[str, str] = json.loads(here.with_name(BUILD_FILE).read_text())
     except OSError, ValueError:
-        return ask_git(here.parents[1])
+        return ask_git(here.parents[2])
     return found
 
 

@@ -1,0 +1,1 @@
+"""Starts, limits and restarts a node's services and helper processes."""
