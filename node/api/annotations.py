@@ -1,4 +1,4 @@
-"""Reads the annotations of node/schema/json_fields.py, for the modules that derive schemas, JSON and parsers from them."""
+"""Reads the annotations of node/schema/json_fields.py, to derive schemas, JSON and parsers from them."""
 
 from __future__ import annotations
 

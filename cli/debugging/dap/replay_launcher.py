@@ -79,7 +79,7 @@ class ReplayLauncher:
         self.isolation = ""
 
     async def replay(self, overrides: Sequence[ValueOverride] = ()) -> DebuggedReplay:
-        """Replay the bundle with these overrides. Raises `DapRequestError` or errors from node/errors/__init__.py."""
+        """Replay the bundle with these overrides. Raises `DapRequestError` or errors from `node.errors`."""
         if self.bundle.has_placeholders:
             return self._with_stops(BundleRecordingReader(self.bundle), ReplayOverlay(), None)
         try:

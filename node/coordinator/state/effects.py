@@ -32,7 +32,7 @@ class StartAccepted(Struct, frozen=True, gc=False):
 class CommandRefused(Struct, frozen=True):
     """The response to a rejected command, which changed nothing.
 
-    `code` is the code or the detail of an error in node/errors/__init__.py.
+    `code` is the code or the detail of an error in `node.errors`.
     """
 
     code: str

@@ -1,7 +1,7 @@
 """The replicated state of regions: drains, the home region, and failover drills. From feature level 19 on.
 
-A region has no row of its own, and exists as long as a member names it (node/identity/sites.py). All rows here describe the
-cluster's nodes, so backups omit them, like the members.
+A region has no row of its own, and exists as long as a member names it (node/identity/sites.py). All rows here
+describe the cluster's nodes, so backups omit them, like the members.
 
 Field order is the on-disk format, and times are cluster time. `apply` enforces the limits below, so changing one
 changes the rules of the state machine.

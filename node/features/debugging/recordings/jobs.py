@@ -17,7 +17,7 @@ from node.language.values import Value
 
 
 class RecordingReader(Protocol):
-    """Gives one job access to recordings. Calls may block on the node, and raise errors from node/errors/__init__.py."""
+    """Gives one job access to recordings. Calls may block on the node, and raise errors from `node.errors`."""
 
     masked: set[str]
     """The masks that `decrypt` has returned so far, such as `[payment]`."""
@@ -69,7 +69,7 @@ class RecordingJob[A](Struct, frozen=True, tag=True, tag_field="job"):
     id: str
 
     def execute(self, reader: RecordingReader) -> A:
-        """Compute the result. Raises errors from node/errors/__init__.py."""
+        """Compute the result. Raises errors from `node.errors`."""
         raise NotImplementedError
 
 

@@ -50,7 +50,7 @@ _UNLIMITED: Final = 2**53
 
 
 class BundleDataSource(Protocol):
-    """The cluster's data as one caller may see it. Methods raise errors from node/errors/__init__.py."""
+    """The cluster's data as one caller may see it. Methods raise errors from `node.errors`."""
 
     masked: set[str]
 

@@ -61,7 +61,7 @@ class JobDataProvider:
         """The (row, data class) pairs that the caller is recorded as having read."""
 
     async def provide(self, request: m.DataRequest) -> ProvidedData:
-        """Serve one request. Raises errors from node/errors/__init__.py."""
+        """Serve one request. Raises errors from `node.errors`."""
         if isinstance(request, m.SourceRequest):
             return await self._source(request)
         if isinstance(request, m.LanguageRequest):
