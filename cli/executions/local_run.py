@@ -50,7 +50,7 @@ from node.language.packages.pins import PACKAGE_STEP_HINT, package_step_hint
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import LocalRunResult, run_local_async, run_segment, run_segment_now
 from node.language.steps.base import Services, Settings, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json
 from node.worker.data_protection.task_access import TaskAccess, failed_by_redaction
 from node.worker.http_steps.client import AiohttpClient
@@ -100,7 +100,7 @@ def run_locally(
     packages = local_packages.descriptions_for(text, user_types)
     inputs = None if inputs is None else msgspec_json.decode(files.to_json(inputs))
     try:
-        definition = loader.load(text, registry={**LEVEL1, **user_types}, packages=packages)
+        definition = loader.load(text, registry={**V1_STEP_TYPES, **user_types}, packages=packages)
     except LoadError as error:
         for found in error.problems:
             if unavailable := unavailable_pin_message(text, found.path):
@@ -121,11 +121,11 @@ def run_locally(
     called = {
         each.pin: each.description for each in map(bundled.for_connection_type, connection_types) if each
     }
-    if definition.level == 1 and not definition.packages and not connection_types:
+    if definition.language_version == 1 and not definition.packages and not connection_types:
         run = partial(_run_v1, definition, inputs)
     else:
         try:
-            compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode(), packages)
+            compiled = language_compiler({**V1_STEP_TYPES, **user_types}, settings)(text.encode(), packages)
             values = None if not inputs else codec.encode(from_json(dict(inputs), from_caller=True))
             bound = compiled.bind(values) if compiled.bind is not None else values
         except RequestInvalid as error:

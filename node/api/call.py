@@ -68,10 +68,10 @@ class Call:
         server = await self.server.routing.server_of(name)
         if server is self.server:
             return self
-        if self.caller.carries and self.server.change_requests is not None:
+        if self.caller.change_request and self.server.change_requests is not None:
             with acting_as(self.caller):
                 await self.server.change_requests.claim(self, server)
-        caller = replace(self.caller, carries=0, epoch=epoch)
+        caller = replace(self.caller, change_request=0, epoch=epoch)
         set_caller(caller)
         return Call(self.request, self.route, self.parameters, server, caller, self.credentials)
 
@@ -131,7 +131,7 @@ class Call:
     async def check(self, permission: Permission, thing: PolicyResource) -> None:
         """Check a permission in addition to that of the route. Raises `Forbidden` or `AgreementNeeded`."""
         policies = self.home.node.policies
-        if policies is None or not self.caller.asks:
+        if policies is None or not self.caller.permission:
             if not permits(self.caller, permission):
                 raise Forbidden(describe_missing_permission(self.caller, permission))
             return

@@ -49,7 +49,7 @@ def read_context_of(
     requested = (
         request.rel_url.query.get("consistency", header) if request.rel_url.raw_query_string else header
     )
-    if requested in _STRONG or (is_inner and not (outer is not None and outer.is_near)):
+    if requested in _STRONG or (is_inner and not (outer is not None and outer.allows_local_read)):
         return RegionalRequest()
     return RegionalRequest(
         route.is_region_local or route.is_envelope or (requested == "stale" and route.method == "GET")

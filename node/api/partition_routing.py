@@ -73,7 +73,7 @@ class PartitionRouter[S: PartitionServer]:
             named = headers.get(PARTITION_HEADER) if route.scope == "partition" else None
             handler = await self.server_of(named or DEFAULT_PARTITION)
         if route.permission is Permission.OPEN or (
-            route.permission is Permission.LOOK and route.scope != "tenant"
+            route.permission is Permission.VIEW and route.scope != "tenant"
         ):
             is_own = route.scope == "tenant" and named in (None, caller.tenant)
             if not is_own:  # No rule of the caller's tenant applies.

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Final
 
-from msgspec import Struct, structs
+from msgspec import Struct, field, structs
 
 DEFAULT_TENANT: Final = "default"
 ANY_EPOCH: Final = -1
@@ -71,15 +71,15 @@ class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     This is the creation time of a cluster token, the issue time of a certificate, or the request time for the node's
     own OS user.
     """
-    asks: str = ""
+    permission: str = field(default="", name="asks")
     """The permission that the called route requires. Lookups during the call are authorized for it
     (node/authorization).
     """
     agreed: tuple[str, ...] = ()
     """The policies whose required approval this call has. `DRY_RUN` means it changes nothing and needs none."""
-    carries: int = 0
+    change_request: int = field(default=0, name="carries")
     """The number of the approved change request that this call carries out."""
-    carrier: str = ""
+    change_request_attempt: str = field(default="", name="carrier")
     """Identifies this attempt to carry out the change request. Only the changes of one attempt are accepted."""
     issued_at: float = 0.0
     """The Unix time at which the issuer asserted the role and groups. A person's later login takes precedence."""

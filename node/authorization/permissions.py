@@ -24,7 +24,7 @@ class Permission(StrEnum):
     """A permission. Each route requires exactly one. The values are stable, and `GET /v1/whoami` lists them."""
 
     OPEN = "open"
-    LOOK = "look"
+    VIEW = "look"
     READ = "executions:read"
     START = "executions:start"
     OPERATE = "executions:operate"
@@ -58,7 +58,7 @@ PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
         None,
         "Use health checks, login, webhooks and signed links; get public keys, CA certificates and console files",
     ),
-    Permission.LOOK: PermissionRequirement(
+    Permission.VIEW: PermissionRequirement(
         "guest",
         "Read your identity, step types and schemas; use GraphQL, approvals and change requests; request a role",
     ),

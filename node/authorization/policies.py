@@ -51,7 +51,7 @@ _ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9 ._-]{0,79}")
 _WORKFLOW, _SECRET, _QUEUE, _TENANT, _CLUSTER = "Workflow", "Secret", "Queue", "Tenant", "Cluster"
 _CLASS, _CONNECTION = "Class", "Connection"
 RESOURCE_TYPES: Final[Mapping[Permission, tuple[str, ...]]] = {
-    Permission.LOOK: (_TENANT,),
+    Permission.VIEW: (_TENANT,),
     Permission.READ: (_WORKFLOW, _TENANT),
     Permission.WORKFLOWS: (_WORKFLOW, _TENANT),
     Permission.START: (_WORKFLOW, _TENANT),

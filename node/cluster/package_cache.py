@@ -58,7 +58,7 @@ class PackageCache:
         self.unpacked: Callable[[], Mapping[str, Sequence[Wheel]]] = dict
         """Returns the wheels on this node, by pin. A package's own wheel comes first."""
 
-    async def shelf(self) -> PackageCatalog:
+    async def current(self) -> PackageCatalog:
         """Return the leader's current packages, or the cached ones if it does not respond quickly."""
         with suppress(ThaiyyalError, TimeoutError):
             async with asyncio.timeout(_PATIENCE_S):

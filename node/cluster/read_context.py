@@ -14,7 +14,7 @@ from node.errors import NotFound, Unavailable
 class RegionalRequest:
     """An API request in a multi-region cluster. A client is waiting, so it fails fast if no leader is reachable."""
 
-    is_near: bool = False
+    allows_local_read: bool = False
     """Whether a replica in this region may serve the request's reads."""
     freshness: ReplicaFreshness | None = None
     """The freshness of the oldest replica response that the request used."""
@@ -34,7 +34,7 @@ current_regional_request: Final[ContextVar[RegionalRequest | None]] = ContextVar
 def allows_local_reads() -> bool:
     """Return whether a replica in this region may serve the running task's reads."""
     request = current_regional_request.get()
-    return request is not None and request.is_near
+    return request is not None and request.allows_local_read
 
 
 def unconfirmed_not_found(missing: NotFound, why: Unavailable) -> Unavailable:

@@ -85,7 +85,9 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
         for expression in getattr(step.data, "expressions", ())
         if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
     ]
-    approvals = [step for step in definition.steps if step.type == "approval" and definition.level > 1]
+    approvals = [
+        step for step in definition.steps if step.type == "approval" and definition.language_version > 1
+    ]
     needs += [
         FeatureRequirement(APPROVAL_FORMS_LEVEL, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
         for step in approvals
@@ -125,7 +127,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     needs += [
         FeatureRequirement(ANALYTICS_LEVEL, places[step.id], HAS_ANALYTICS_STEP)
         for step in definition.steps
-        if is_analytics_step(step, definition.level)
+        if is_analytics_step(step, definition.language_version)
     ]
     needs += [
         FeatureRequirement(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
@@ -160,7 +162,8 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     needs += [
         FeatureRequirement(LEVEL_0_23, places[step.id], f"it has a step of type `{step.type}`")
         for step in definition.steps
-        if is_built_in(step, SET_TAGS, control.level) or is_built_in(step, CODE, control.level)
+        if is_built_in(step, SET_TAGS, control.language_version)
+        or is_built_in(step, CODE, control.language_version)
     ]
     needs += [
         FeatureRequirement(LEVEL_0_23, path, f"it has `{path.rpartition('.')[2]}`")
@@ -193,7 +196,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     needs += [
         FeatureRequirement(LEVEL_0_24, path, "a template inserts a value into markup")
         for step in definition.steps
-        if definition.level > 1 and definition.parameters_of(step)
+        if definition.language_version > 1 and definition.parameters_of(step)
         for path, _, _ in markup_templates(definition, step)
     ]
     needs += [
@@ -204,7 +207,9 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
     needs += [
         FeatureRequirement(LEVEL_0_24, f"{places[step.id]}.data.shared", "a step has `shared`")
         for step in definition.steps
-        if step.type in ("accumulator", "counter") and definition.level > 1 and "shared" in (step.raw or {})
+        if step.type in ("accumulator", "counter")
+        and definition.language_version > 1
+        and "shared" in (step.raw or {})
     ]
     needs += [
         FeatureRequirement(
@@ -213,7 +218,7 @@ def feature_requirements_of(definition: Definition, control: ControlPlan) -> tup
             "its function was deployed with release 0.24 or later",
         )
         for step in definition.steps
-        if is_code_step(step, definition.level) and "version" in (step.raw or {})
+        if is_code_step(step, definition.language_version) and "version" in (step.raw or {})
     ]
     return tuple(needs)
 
@@ -229,7 +234,7 @@ def _lifecycle_settings(definition: Definition) -> Iterator[str]:
         "finally": limits.finally_step,
     }
     yield from (f"policy.{name}" for name, value in settings.items() if value)
-    for step in definition.steps if definition.level > 1 else ():
+    for step in definition.steps if definition.language_version > 1 else ():
         if step.policy is not None and step.policy.undo:
             yield f"nodes[{step.index}].policy.undo"
         if step.type == "sub_workflow" and "wait" in (step.raw or {}):
@@ -240,7 +245,7 @@ def _expressions_in(
     definition: Definition, places: dict[str, str], policies: dict[str, StepPolicy | WorkflowPolicy]
 ) -> Iterator[tuple[str, CompiledExpression]]:
     """Yield the expressions of a definition's steps, policy keys, data subjects and facts, with their paths."""
-    if definition.level < 2:
+    if definition.language_version < 2:
         return
     for step in definition.steps:
         yield from ((f"{places[step.id]}.data", each) for each in getattr(step.data, "expressions", ()))

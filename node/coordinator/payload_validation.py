@@ -28,7 +28,7 @@ from node.language.packages.pins import (
 )
 from node.language.plan import Plan, compile_plan
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 
 # A generated payload may have an error in every step, and nobody reads more than this.
 problems_max = 200
@@ -73,7 +73,7 @@ def check_payload(
     `elsewhere` holds placeholders for step types that only other nodes have. If it is given, the caller must check the
     Python steps of a workflow that requires node labels.
     """
-    registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
+    registry = {**(elsewhere or {}), **V1_STEP_TYPES, **(user_types or {})}
     try:
         definition = loader.load(raw, registry=registry, for_others=elsewhere is not None, packages=packages)
     except LoadError as error:
@@ -86,7 +86,7 @@ def check_payload(
         warnings = tuple(Problem(found.path, found.message, "warning") for found in lint_workflow(plan))
     except LoadError as error:
         problems += _problems(error)
-    if definition.level == 1:  # Language version 2 rejects unknown types while loading.
+    if definition.language_version == 1:  # Language version 2 rejects unknown types while loading.
         problems += _unknown_types(definition, {*registry, *step_names(packages)})
     if problems or plan is None:
         plan = None
@@ -97,7 +97,7 @@ def check_payload(
     steps_total = len(definition.steps)
     if not steps_total and (text := _not_a_workflow_message(raw)):
         warnings += (Problem("", text, "warning"),)
-        if problems and plan is not None and plan.level == 1:
+        if problems and plan is not None and plan.language_version == 1:
             problems = [Problem("", text)]  # Advice about `language` would not help.
     if problems:
         # Without `language`, a quirk of version 1 is a problem, and need not be repeated as a warning.

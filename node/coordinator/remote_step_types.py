@@ -50,9 +50,9 @@ def python_steps(plan: Plan) -> tuple[PythonStep, ...]:
     found = []
     for segment in plan.segments if plan.definition.required_labels else ():
         step = plan.steps[segment.steps[-1]].step
-        if not segment.package and (name := python_name(step, plan.level)):
+        if not segment.package and (name := python_name(step, plan.language_version)):
             data = step.raw or {}
-            given = data.get("args") or {} if plan.level == 2 and step.type == "task" else data
+            given = data.get("args") or {} if plan.language_version == 2 and step.type == "task" else data
             fields = frozenset(given) if isinstance(given, dict) else None
             found.append(PythonStep(name, f"nodes[{step.index}]", segment.index, fields))
     return tuple(found)

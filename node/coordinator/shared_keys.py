@@ -110,7 +110,7 @@ def _newly_separated(
     if workflow is None or state.level < LEVEL_0_24:
         return
     live = state.definitions[workflow.current.plan].plan
-    if live.key_owner or live.level == 1:
+    if live.key_owner or live.language_version == 1:
         return
     for key in keys:
         if key.kind == "cache" and "cache" in live.step_types:
@@ -132,7 +132,7 @@ def _newly_separated(
 
 
 def _has_shared_step(plan: ControlPlan, key: KeyUse) -> bool:
-    return plan.level > 1 and any(
+    return plan.language_version > 1 and any(
         step == (key.name, key.kind) and plan.key_scopes.get(at, "tenant") == "tenant"
         for at, step in enumerate(zip(plan.step_ids, plan.step_types, strict=True))
     )

@@ -128,10 +128,12 @@ def _containers_at_most(data: bytes) -> int:
 
 
 def _is_within_depth(value: Value) -> bool:
-    level = [value]
+    language_version = [value]
     for _ in range(depth_max):
-        level = [child for item in level for child in _children(item) if type(child) in _CONTAINERS]
-        if not level:
+        language_version = [
+            child for item in language_version for child in _children(item) if type(child) in _CONTAINERS
+        ]
+        if not language_version:
             return True
     return False
 

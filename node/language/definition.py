@@ -79,7 +79,7 @@ class DeclaredClassification:
     item_subjects: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     paths: tuple[str, ...] = ()  # The location of each declaration in the payload.
     ignored: tuple[ValidationIssue, ...] = ()  # `class` and `subject` keys that a stored version ignores.
-    is_sure: bool = True  # see `Marks.is_sure`
+    has_definite_tags: bool = True  # see `WorkflowClassification.has_definite_tags`
     # Invalid tags and facts. A new submission is rejected, but a stored version still runs.
     problems: tuple[ValidationIssue, ...] = ()
     new_syntax_path: str = ""  # The first tag that releases below feature level 8 cannot load.
@@ -98,7 +98,7 @@ class Definition:
     `steps` are in payload order. Their IDs are not known to be unique until `check_graph` has run.
     """
 
-    level: int
+    language_version: int
     workflow_id: str
     steps: tuple[Step, ...]
     edges: tuple[FlowEdge, ...]
@@ -117,9 +117,9 @@ class Definition:
 
     def type_of(self, step: Step) -> StepType | None:
         """Return the step's type. For a `task` or `code` step, return the type that it names."""
-        if is_code_step(step, self.level):
+        if is_code_step(step, self.language_version):
             return self.step_types.get(function_type_name(step.data))
-        is_task = self.level == 2 and step.type == "task"
+        is_task = self.language_version == 2 and step.type == "task"
         return self.step_types.get(str((step.data or {}).get("step")) if is_task else step.type)
 
     def package_of(self, step: Step) -> str:
@@ -130,7 +130,7 @@ class Definition:
     def fields_of(self, step: Step) -> tuple[Any, str]:
         """Return the arguments for the step's function, and their path. One template may supply them all."""
         data, path = step.raw or {}, f"nodes[{step.index}].data"
-        is_task = self.level == 2 and step.type == "task"
+        is_task = self.language_version == 2 and step.type == "task"
         return (data.get("args") or {}, f"{path}.args") if is_task else (data, path)
 
     def connection_of(self, step: Step) -> str:

@@ -21,8 +21,8 @@ inputs_max: Final = 1000
 choices_max: Final = 1000
 title_chars_max: Final = 200  # Also applies to each choice.
 FORMATS: Final = ("lines", "date", "datetime")
-_LEVEL1_KEYS: Final = frozenset({"type", "required", "default", "description", "label"})
-LEVEL2_KEYS: Final = ("title", "choices", "format")
+_V1_KEYS: Final = frozenset({"type", "required", "default", "description", "label"})
+V2_KEYS: Final = ("title", "choices", "format")
 """The declaration keys that only language version 2 accepts.
 
 In version 1, `inputs` with a key outside `_LEVEL1_KEYS` is not a declaration. Existing workflows rely on that.
@@ -51,7 +51,7 @@ class InputsInvalid(LoadError):
 def is_input_declaration(data: Any) -> bool:
     """Return whether `inputs` in a version 1 payload is a declaration, not data that the Go engine ignored."""
     return isinstance(data, dict) and all(
-        isinstance(spec, dict) and _LEVEL1_KEYS.issuperset(spec) for spec in data.values()
+        isinstance(spec, dict) and _V1_KEYS.issuperset(spec) for spec in data.values()
     )
 
 
@@ -122,8 +122,8 @@ def read_field(
         problems.append(ValidationIssue(f"{path}.{key}", message))
 
     for key in data:
-        if key not in _LEVEL1_KEYS and key not in LEVEL2_KEYS and key not in also:
-            known = sorted({*_LEVEL1_KEYS, *LEVEL2_KEYS, *also})
+        if key not in _V1_KEYS and key not in V2_KEYS and key not in also:
+            known = sorted({*_V1_KEYS, *V2_KEYS, *also})
             similar = (
                 get_close_matches(key[:100], known, n=1, cutoff=0.7) if len(problems) < _HINTS_MAX else []
             )
@@ -158,7 +158,7 @@ def read_field(
         title=_text(title) or _text(data.get("label")),
         description=_text(data.get("description")),
         format=form,
-        new_keys=tuple(key for key in LEVEL2_KEYS if key in data),
+        new_keys=tuple(key for key in V2_KEYS if key in data),
     )
     if data.get("choices") is not None:
         spec = replace(spec, choices=_choices(spec, from_json(data["choices"]), report))
@@ -245,13 +245,13 @@ def kind_of(value: Value) -> str:
     return next((name for name in TYPES if name != "any" and _fits(InputSpec("", name), value)), "null")
 
 
-def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[str, Value]:
+def convert_for_language_version(language_version: int, inputs: dict[str, Value]) -> dict[str, Value]:
     """Convert inputs to the value model of a language version.
 
     Version 1 has only float64 numbers, and represents bytes as objects. Raises `InputsInvalid` for a number outside the
     float64 range.
     """
-    if level == 2:
+    if language_version == 2:
         return inputs
     try:
         return {name: with_floats(value) for name, value in inputs.items()}
@@ -264,7 +264,8 @@ def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[s
 
 def _restores_zones(definition: Definition) -> bool:
     return any(
-        is_code_step(step, definition.level) and function_version(step) > 1 for step in definition.steps
+        is_code_step(step, definition.language_version) and function_version(step) > 1
+        for step in definition.steps
     )
 
 
@@ -281,7 +282,7 @@ def bind_inputs(
     (`is_stored`) are exempt from that rule. For the inputs in `unread`, only the type is known and checked. Raises
     `InputsInvalid` with every problem.
     """
-    bound = convert_for_language_version(definition.level, dict(given) if given else {})
+    bound = convert_for_language_version(definition.language_version, dict(given) if given else {})
     problems: list[ValidationIssue] = []
     if not is_stored and definition.inputs and not bound.keys() <= definition.inputs.keys():
         problems = misspelled_inputs(definition.inputs, bound)

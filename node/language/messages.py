@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 USAGE_AMOUNT_MAX: Final = 2**53
 """The upper limit for any measured amount. Anything larger comes from bogus measurements."""
@@ -144,7 +144,7 @@ class WorkflowClassification(Struct, frozen=True, array_like=True):
     steps: dict[str, tuple[str, ...]] = {}
     hosts: dict[str, str] = {}  # By step ID: the host that receives classified data, if it is a literal.
     # False if only steps have a `class`. Classes that the tenant lacks then count as editor data.
-    is_sure: bool = True
+    has_definite_tags: bool = field(default=True, name="is_sure")
 
 
 class NewDataKey(Struct, frozen=True, array_like=True, gc=False):
@@ -412,7 +412,7 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     """The part of a plan that a coordinator needs. It holds no step data."""
 
     hash: bytes
-    level: int
+    language_version: int = field(name="level")
     step_ids: tuple[str, ...]
     step_types: tuple[str, ...]
     segments: tuple[SegmentPlan, ...]

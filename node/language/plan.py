@@ -38,7 +38,7 @@ from node.language.packages.segments import SegmentRules
 from node.language.policies.node_labels import with_labels
 from node.language.policies.policy import item_keys_in
 from node.language.steps.base import Settings, Step, StepType
-from node.language.v2 import plan as level2
+from node.language.v2 import plan as v2
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.key_scopes import key_owner_of, key_scopes_of
 from node.language.v2.step_types import SHAPES
@@ -88,7 +88,7 @@ class Plan:
     """A compiled definition. `segments[i].steps` are indices into `steps`."""
 
     hash: bytes
-    level: int
+    language_version: int
     workflow_id: str
     steps: tuple[StepPlan, ...]
     segments: tuple[SegmentPlan, ...]
@@ -113,7 +113,9 @@ class Plan:
     @cached_property
     def code_step(self) -> int | None:
         """Return the step that runs a workflow function, or None for a graph workflow."""
-        return next((step.index for step in self.steps if is_code_step(step.step, self.level)), None)
+        return next(
+            (step.index for step in self.steps if is_code_step(step.step, self.language_version)), None
+        )
 
     @cached_property
     def item_keys(self) -> Mapping[int | None, list[str]]:
@@ -187,7 +189,7 @@ class Plan:
         scopes = key_scopes_of(self.definition)
         return ControlPlan(
             hash=self.hash,
-            level=self.level,
+            language_version=self.language_version,
             step_ids=tuple(step.id for step in self.steps),
             step_types=tuple(step.type for step in self.steps),
             segments=self.segments,
@@ -197,20 +199,26 @@ class Plan:
             max_execution_time_s=self.max_execution_time_s,
             concurrency=self.definition.limits.concurrency,
             rate=self.definition.limits.rate,
-            deciders=self._approver_requirements() if self.level > 1 else {},
+            deciders=self._approver_requirements() if self.language_version > 1 else {},
             marks=self.classification,
             packages=self.definition.packages,
             connections=tuple(sorted(set(map(self.definition.connection_of, self.definition.steps)) - {""})),
-            responders=tuple(step.index for step in self.steps if is_respond_step(step.step, self.level)),
-            races=tuple(step.index for step in self.steps if is_built_in(step.step, RACE, self.level)),
-            restarts=tuple(step.index for step in self.steps if is_built_in(step.step, RESTART, self.level)),
+            responders=tuple(
+                step.index for step in self.steps if is_respond_step(step.step, self.language_version)
+            ),
+            races=tuple(
+                step.index for step in self.steps if is_built_in(step.step, RACE, self.language_version)
+            ),
+            restarts=tuple(
+                step.index for step in self.steps if is_built_in(step.step, RESTART, self.language_version)
+            ),
             key=self.definition.limits.key,
             window=self.definition.limits.window,
             on_failure=self.definition.limits.on_failure,
             is_test_run=GIVEN in self.definition.step_types,
             code_step=self.code_step,
             key_scopes={step.index: scopes[step.id] for step in self.steps if step.id in scopes},
-            key_owner=key_owner_of(self.definition, self.hash) if self.level > 1 else "",
+            key_owner=key_owner_of(self.definition, self.hash) if self.language_version > 1 else "",
             function_version=1
             if self.code_step is None
             else function_version(self.steps[self.code_step].step),
@@ -236,18 +244,18 @@ def compile_plan(definition: Definition, settings: Settings | None = None) -> Pl
 
     `settings` supplies only the execution time limit for language version 1.
     """
-    if definition.level == 1:
+    if definition.language_version == 1:
         seconds = (settings or Settings()).max_execution_time_ns / 1e9
-        return _compile_level1(definition, seconds)
-    return _compile_level2(definition)
+        return _compile_v1(definition, seconds)
+    return _compile_v2(definition)
 
 
-def _compile_level1(definition: Definition, seconds: float) -> Plan:
+def _compile_v1(definition: Definition, seconds: float) -> Plan:
     steps = _plan_steps(definition, execution_order(definition))
     segments, edges = _chain(definition, steps)
     return Plan(
         hash=definition.hash,
-        level=1,
+        language_version=1,
         workflow_id=definition.workflow_id,
         steps=steps,
         segments=_finalize_segments(segments, steps, definition),
@@ -260,8 +268,8 @@ def _compile_level1(definition: Definition, seconds: float) -> Plan:
     )
 
 
-def _compile_level2(definition: Definition) -> Plan:
-    layout = level2.compile_layout(definition)
+def _compile_v2(definition: Definition) -> Plan:
+    layout = v2.compile_layout(definition)
     compensated = {
         layout.segments[body.segments[0]].steps[0]: body.undoes
         for body in layout.bodies
@@ -272,12 +280,12 @@ def _compile_level2(definition: Definition) -> Plan:
     for index, position in enumerate(layout.order):
         step = definition.steps[position]
         guarded = SHAPES[step.type].guard if step.type in SHAPES else False
-        gather: InputsOf = level2.gather_guarded if guarded else level2.gather
+        gather: InputsOf = v2.gather_guarded if guarded else v2.gather
         if is_code:
-            gather = level2.gather_nothing
+            gather = v2.gather_nothing
         elif index in compensated:
             is_child = steps[compensated[index]].type == "sub_workflow"
-            gather = partial(level2.gather_compensation, is_child=is_child)
+            gather = partial(v2.gather_compensation, is_child=is_child)
         steps.append(
             StepPlan(
                 index,
@@ -292,7 +300,7 @@ def _compile_level2(definition: Definition) -> Plan:
         )
     return Plan(
         hash=definition.hash,
-        level=2,
+        language_version=2,
         workflow_id=definition.workflow_id,
         steps=tuple(steps),
         segments=_finalize_segments(layout.segments, steps, definition),

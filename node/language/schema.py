@@ -31,7 +31,7 @@ from node.language.loading.loader import edges_max, steps_max
 from node.language.messages import BUILT_IN_CLASSES
 from node.language.policies.schema import policy_schema, workflow_policy_schema
 from node.language.steps.base import Field, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.facts import FACT_NAME, fact_chars_max, facts_max
 from node.language.v2.loader import ID_LENGTH_MAX
 from node.language.v2.shapes import COLUMN_TYPES, VERSION_MAX, VERSION_TEXT, DataField, StepShape
@@ -109,7 +109,7 @@ _KINDS: Final[Mapping[str, Json]] = {
 }
 """The schemas of the version 2 field kinds in node/language/v2/shapes.py."""
 
-_LEVEL1_KINDS: Final[Mapping[str, Json]] = {
+_V1_KINDS: Final[Mapping[str, Json]] = {
     "string": _TEXT,
     "number": _NUMBER,
     "integer": {"type": "integer"},
@@ -136,8 +136,8 @@ def workflow_schema() -> Json:
         "title": "Thaiyyal workflow",
         "type": ["object", "null"],
         "if": {"type": "object", "properties": {"language": {"const": 2}}, "required": ["language"]},
-        "then": _level2(),
-        "else": _level1(),
+        "then": _v2(),
+        "else": _v1(),
         "$defs": {
             "policy": policy_schema(),
             "workflow_policy": workflow_policy_schema(),
@@ -150,8 +150,8 @@ def workflow_schema() -> Json:
                     "inserted as a string."
                 ),
             },
-            **{f"level1.{name}": _level1_data(kind) for name, kind in LEVEL1.items()},
-            **{f"level2.{name}": _level2_data(name, shape) for name, shape in SHAPES.items()},
+            **{f"level1.{name}": _v1_data(kind) for name, kind in V1_STEP_TYPES.items()},
+            **{f"level2.{name}": _v2_data(name, shape) for name, shape in SHAPES.items()},
         },
     }
 
@@ -174,7 +174,7 @@ def with_custom_types(schema: Json, custom_types: Mapping[str, Mapping[str, Any]
         defined[f"level2.{name}"] = _with_templates(data)
     task = defined["level2.task"] = deepcopy(defined["level2.task"])
     task["properties"]["step"]["x-choices"] = list(custom_types)
-    levels = {"then": _level2(), "else": _level1()}
+    levels = {"then": _v2(), "else": _v1()}
     for level, part in zip(("level2", "level1"), levels.values(), strict=True):
         part["properties"]["nodes"]["items"]["allOf"] += [
             _by_type(level, name, otherwise=_NULL if "package" in kind else {"type": ["object", "null"]})
@@ -222,7 +222,7 @@ def _nullable(schema: Json) -> Json:
 # --- Language version 1 -------------------------------------------------------------------------------------
 
 
-def _level1() -> Json:
+def _v1() -> Json:
     """Return the lenient version 1 schema. As in Go, any field may be missing or null, and unknown keys are
     ignored.
     """
@@ -230,11 +230,11 @@ def _level1() -> Json:
         "type": ["object", "null"],
         "properties": {
             "id": {"type": ["string", "null"]},
-            "type": {"type": ["string", "null"], "examples": sorted(LEVEL1)},
+            "type": {"type": ["string", "null"], "examples": sorted(V1_STEP_TYPES)},
             "data": {"type": ["object", "null"], "properties": {"label": {"type": ["string", "null"]}}},
             "policy": {"anyOf": [{"$ref": "#/$defs/policy"}, {"type": "null"}]},
         },
-        "allOf": [_by_type("level1", name, otherwise=_NULL) for name in LEVEL1],
+        "allOf": [_by_type("level1", name, otherwise=_NULL) for name in V1_STEP_TYPES],
     }
     edge: Json = {
         "type": ["object", "null"],
@@ -269,18 +269,18 @@ def _by_type(level: str, name: str, *, otherwise: Json | None) -> Json:
     return {"if": {"properties": {"type": {"const": name}}, "required": ["type"]}, "then": then}
 
 
-def _level1_data(step_type: StepType) -> Json:
+def _v1_data(step_type: StepType) -> Json:
     schema: Json = {
         "type": "object",
         "description": ENTRIES[step_type.name].for_version(1).does,
-        "properties": {field.name: _level1_field(step_type.name, field) for field in step_type.fields},
+        "properties": {field.name: _v1_field(step_type.name, field) for field in step_type.fields},
     }
     required = [field.name for field in step_type.fields if field.required]
     return {**schema, "required": required} if required else schema
 
 
-def _level1_field(name: str, field: Field) -> Json:
-    schema = _LEVEL1_KINDS[field.kind]
+def _v1_field(name: str, field: Field) -> Json:
+    schema = _V1_KINDS[field.kind]
     takes = "expression" if field.name in ("expression", "condition") else "plain"
     return (schema if field.required else _nullable(schema)) | field_doc_of(name, field.name, 1).keywords(
         takes
@@ -290,7 +290,7 @@ def _level1_field(name: str, field: Field) -> Json:
 # --- Language version 2 -------------------------------------------------------------------------------------
 
 
-def _level2() -> Json:
+def _v2() -> Json:
     """Return the strict version 2 schema, which rejects unknown fields in a step's data."""
     node: Json = {
         "type": "object",
@@ -376,13 +376,13 @@ def _has_required(shape: StepShape) -> bool:
     return bool(shape.one_of) or any(field.required for field in shape.fields)
 
 
-def _level2_data(name: str, shape: StepShape) -> Json:
+def _v2_data(name: str, shape: StepShape) -> Json:
     fields = {field.name: field for field in shape.fields}
     schema: Json = {
         "type": "object",
         "description": ENTRIES[name].does,
         "properties": {
-            **{key: _level2_field(fields[key], note) for key, note in ENTRIES[name].fields.items()},
+            **{key: _v2_field(fields[key], note) for key, note in ENTRIES[name].fields.items()},
             "label": {"description": "A display name. It does not affect execution."},
         },
         "patternProperties": {"^_": {"description": "Used only by editors."}},
@@ -399,11 +399,11 @@ def _level2_data(name: str, shape: StepShape) -> Json:
     return schema
 
 
-def _level2_field(field: DataField, note: FieldDoc) -> Json:
+def _v2_field(field: DataField, note: FieldDoc) -> Json:
     schema = dict(_KINDS[field.kind])
     if note.parts:
         schema["properties"] = {
-            name: _level2_field(DataField(name, kind), part) for name, kind, part in note.parts
+            name: _v2_field(DataField(name, kind), part) for name, kind, part in note.parts
         }
     if field.choices:
         schema["enum"] = [*field.choices] if field.required else [*field.choices, None]

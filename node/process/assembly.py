@@ -46,7 +46,7 @@ from node.identity.join_messages import CA_PATH, JOIN_PATH
 from node.identity.join_server import JoinServer
 from node.identity.join_tokens import JoinToken
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.process.api_endpoint import ApiEndpoint
 from node.process.bootstrap import is_founding, record_log_started
 from node.process.lifecycle import NodeLifecycle
@@ -99,7 +99,7 @@ class NodeAssembly:
         if cluster.role == "voter":
             coordinator = Coordinator(
                 directory,
-                compile_payload=language_compiler({**LEVEL1, **user_types}, settings.worker.language),
+                compile_payload=language_compiler({**V1_STEP_TYPES, **user_types}, settings.worker.language),
                 settings=replace(settings.coordinator, feature_level=schema().level),
                 schema=schema(),
             )

@@ -129,6 +129,9 @@ OPTIMIZING_LEVEL: Final = 18
 REGIONS_LEVEL: Final = 19
 """Regions, their drains and drills, and steps that name a region."""
 
+LEVEL_0_22: Final = 19
+"""The level of release 0.22.0."""
+
 LEVEL_0_23: Final = 20
 """All formats and rules that version 0.23 adds."""
 PARTIAL_MASKS_LEVEL: Final = 20

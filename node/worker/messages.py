@@ -343,7 +343,7 @@ class SegmentKind(Struct, frozen=True, array_like=True):
     step_id: str  # its last step: the one with the effect, if there is one
     step_type: str
     steps_total: int
-    level: int  # language version; 1 uses the original's error messages
+    language_version: int  # version 1 uses the original's error messages
     secrets: list[str] = []  # names of the secrets that its steps read
     body: int | None = None  # the loop body that it runs, if it is a loop
     scope: int = 0  # the loop body that it belongs to; 0: none

@@ -17,7 +17,9 @@ def make_task_error(
     if kind is None:
         return StepError(code, message, None, retryable, type)
     node = kind.step_id if kind.steps_total == 1 else None
-    return StepError(code, format_step_message(kind.level, kind.step_id, message), node, retryable, type)
+    return StepError(
+        code, format_step_message(kind.language_version, kind.step_id, message), node, retryable, type
+    )
 
 
 def stop_error(kind: SegmentKind | None, stop: ToStop) -> StepError:
@@ -32,9 +34,9 @@ def was_cancelled(error: StepError) -> bool:
     return error.code == "cancelled" and error.type == _CANCELLED
 
 
-def format_step_message(level: int, step_id: str, message: str) -> str:
+def format_step_message(language_version: int, step_id: str, message: str) -> str:
     """Prefix the message with the step ID in language version 1. Version 2 uses the `node` field instead."""
-    return f"error executing node {step_id}: {message}" if level == 1 else message
+    return f"error executing node {step_id}: {message}" if language_version == 1 else message
 
 
 def error_result(error: StepError) -> SegmentResult:

@@ -13,7 +13,7 @@ from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local_async
 from node.language.steps import uris
 from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.conformance.cases import FAMILIES, fill_in, load_family, missing_reason
 
 SERVER = "http://127.0.0.1:8123"  # Nothing connects to it, because responses come from the route table.
@@ -66,10 +66,10 @@ async def computed_requests(case):
     async def ask_and_run(step, inputs, state, services):
         [planned] = [each for each in plan.steps if each.step is step]
         questions.append(build_step_request(plan, planned, inputs, state, replace(services, http=None)))
-        return await LEVEL1["http"].run(step, inputs, state, services)
+        return await V1_STEP_TYPES["http"].run(step, inputs, state, services)
 
     try:
-        registry = {**LEVEL1, "http": replace(LEVEL1["http"], run=ask_and_run)}
+        registry = {**V1_STEP_TYPES, "http": replace(V1_STEP_TYPES["http"], run=ask_and_run)}
         plan = compile_plan(load(case.payload(SERVER), registry=registry))
     except LoadError:
         return []

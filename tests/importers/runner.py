@@ -38,7 +38,7 @@ from node.language.messages import SegmentResult, StepError, Task
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import Services, Settings, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json, to_json
 from node.worker.http_steps.client import AiohttpClient
 from node.worker.python_steps.user_steps import current_attempt, load_step_types
@@ -86,7 +86,9 @@ async def run_async(
     invalid inputs, and `AssertionError` if the execution would wait forever.
     """
     types = {**_language_steps(), **(step_types or {})}
-    built = {id: _built(json.dumps(tree), {**LEVEL1, **types}) for id, tree in imported.workflows.items()}
+    built = {
+        id: _built(json.dumps(tree), {**V1_STEP_TYPES, **types}) for id, tree in imported.workflows.items()
+    }
     plans = {compiled.plan: plan for compiled, plan in built.values()}
     main = built[workflow or next(iter(built))][0]
     clock, client = _JumpingClock(), _LoopbackClient()

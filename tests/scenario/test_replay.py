@@ -25,7 +25,7 @@ from node.features.debugging.replay.replay import replay
 from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.python_steps.user_steps import load_step_types
 from tests.process.single_node.test_examples import EXAMPLES, NAMES, SIGNALS, start
 from tests.scenario.replay_generators import (
@@ -162,7 +162,7 @@ def test_segmentation_and_placeholders_make_no_difference_and_a_same_verdict_is_
         outcomes[replayed.verdict.outcome] += 1
         if replayed.verdict.outcome == "not_replayed":
             with pytest.raises(LoadError) as refused:
-                compile_plan(load(payload_of(other), registry={**LEVEL1, **TYPES}, for_others=True))
+                compile_plan(load(payload_of(other), registry={**V1_STEP_TYPES, **TYPES}, for_others=True))
             assert refused.value.text in replayed.verdict.why, seed
         own = BundleRecordingReader(bundle, replayed.sources())
         assert all(own.timeline(id).last == len(own.timeline(id).events) for id in own.sources), seed

@@ -54,7 +54,7 @@ class SampleRun(Run):
         plan = self._plans[compiled.plan]
         steps = [
             replace(step, step_type=replace(step.step_type, run=self._answer))
-            if step.type in ("http", "analytics") or python_name(step.step, plan.level)
+            if step.type in ("http", "analytics") or python_name(step.step, plan.language_version)
             else step
             for step in plan.steps
         ]

@@ -36,7 +36,7 @@ def function_of(replay: DebuggedReplay, stop: DebugStop) -> str | None:
         raise DapRequestError("the function cannot run, because some values are not the real ones")
     if plan.definition.package_of(step.step) and plan.code_step is None:
         raise DapRequestError("it belongs to an integration, which runs only on a node")
-    return python_name(step.step, plan.level) or None
+    return python_name(step.step, plan.language_version) or None
 
 
 async def step_into(

@@ -49,8 +49,8 @@ class PolicyChecker(Protocol):
 def caller_for_route(caller: Caller, route: RouteSpec) -> Caller:
     """Return the caller with the route's permission attached. A dry run counts as already approved."""
     if route.is_dry_run:
-        return replace(caller, asks=route.permission_name, agreed=(DRY_RUN,))
-    return replace(caller, asks=route.permission_name)
+        return replace(caller, permission=route.permission_name, agreed=(DRY_RUN,))
+    return replace(caller, permission=route.permission_name)
 
 
 async def enforce_policy(
@@ -58,8 +58,8 @@ async def enforce_policy(
 ) -> None:
     """Raise `Forbidden` or `AgreementNeeded` unless the policies permit the call now."""
     verdict = await policies.verdict(caller, permission, thing)
-    if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.LOOK):
-        # `LOOK` calls, which include approving, never need approval themselves
+    if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.VIEW):
+        # `VIEW` calls, which include approving, never need approval themselves
         raise_denied(caller, permission, thing, verdict)
 
 
@@ -71,6 +71,6 @@ def resource_of_route(route: RouteSpec, parameters: Mapping[str, str]) -> Policy
         kind, _, parameter = route.resource.partition(" ")
         return PolicyResource(kind, parameters[parameter] if parameter else "")
     # any authenticated caller may ask who they are, and why they are denied
-    if route.permission is Permission.LOOK:
+    if route.permission is Permission.VIEW:
         return None
     return CLUSTER if PERMISSION_REQUIREMENTS[route.permission].everywhere else TENANT

@@ -206,7 +206,7 @@ class RequestGuard:
             authorizer, handler, caller = await self._routing.locate(route, parameters, headers, caller)
             set_caller(caller)
             caller = await authorizer.guard.authorize(caller, route, parameters)
-            if caller.asks and route.resource == CHECKED_ON_LOOKUP and route.names_execution:
+            if caller.permission and route.resource == CHECKED_ON_LOOKUP and route.names_execution:
                 with masked_reads():
                     await handler.node.engine.get(
                         await resolve_execution_id(handler.node.call_leader, parameters["id"])

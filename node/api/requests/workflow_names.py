@@ -9,7 +9,6 @@ from msgspec import Meta
 from node.api.openapi.schema import query
 from node.api.responses.problems import invalid_query, invalid_value
 from node.errors import NotFound
-from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LABEL_PATTERN, VersionPin, parse_pin, split_name
 
 if TYPE_CHECKING:
@@ -68,4 +67,3 @@ def workflow_reference_of(call: Call) -> tuple[str, VersionPin]:
 
 def check_labels_supported(call: Call) -> None:
     """Raise `Conflict` if the cluster's feature level is too low for labels."""
-    call.check_level(LABELS_LEVEL, "labels and releases")

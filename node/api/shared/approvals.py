@@ -34,7 +34,7 @@ async def approval_query_of(call: Call) -> GetApproval:
     given = call.query().get("path", "")
     if given and _PATH.fullmatch(given) is None:
         raise invalid_query("path", "must be a list of item indexes, such as 0,2")
-    with acting_as(msgspec.structs.replace(call.caller, asks=Permission.READ.value)):
+    with acting_as(msgspec.structs.replace(call.caller, permission=Permission.READ.value)):
         id = await execution_id_of(call)  # resolve a partial id among the executions that the caller may read
     path = tuple(map(int, given.split(","))) if given else ()
     return GetApproval(id, call.parameters["step"], path)

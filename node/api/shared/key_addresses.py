@@ -34,8 +34,8 @@ async def find_by_address(node: ApiDependencies, caller: Caller, address: str, *
     workflow, _, key = address.partition("/")
     if not workflow or not key or node.level() < LEVEL_0_23:
         return ""
-    if caller.asks == Permission.LOOK:  # Every caller has that permission, even for hidden workflows.
-        caller = replace(caller, asks=Permission.READ.value)
+    if caller.permission == Permission.VIEW:  # Every caller has that permission, even for hidden workflows.
+        caller = replace(caller, permission=Permission.READ.value)
     with acting_as(caller):
         return await node.call_leader(FindExecutionByKey(caller.tenant, workflow, key, signal))
 

@@ -59,7 +59,7 @@ class ListExecutions(Query[Page[ExecutionSummary]], frozen=True, kw_only=True):
 
     method = "engine.list"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     status: str | None = None
     workflow: str | None = None
     tag: tuple[str, str] | None = None
@@ -91,7 +91,7 @@ class ListPermissions(Query[list[Permission]], frozen=True):
 
     method = "engine.permitted"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
 
     async def execute(self, leader: Coordinator) -> list[Permission]:
         caller = current_caller()
@@ -103,7 +103,7 @@ class GetWorkflow(Query[WorkflowView], frozen=True):
 
     method = "engine.workflow"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     workflow_id: str
     version: VersionPin = None  # a label requires feature level 10
 
@@ -116,7 +116,7 @@ class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
 
     method = "engine.workflows"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     limit: int = 100
     cursor: str | None = None
 
@@ -285,7 +285,7 @@ class GetHistory(Query[list[ExecutionEvent]], frozen=True):
 
     method = "engine.history"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     execution_id: str
     after: int = 0
     limit: int = 1000

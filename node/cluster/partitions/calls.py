@@ -97,7 +97,7 @@ class PartitionCalls:
     ) -> list[bytes]:
         """Call several partitions for a cluster-wide request. Raises the first error, after all calls have ended."""
         caller = current_caller()
-        with acting_as(caller and replace(caller, epoch=ANY_EPOCH, carries=0)):
+        with acting_as(caller and replace(caller, epoch=ANY_EPOCH, change_request=0)):
             calls = [self.call(name, method, payload, timeout_s=timeout_s) for name in partitions]
             results = await asyncio.gather(*calls, return_exceptions=True)
         responses = []

@@ -398,7 +398,11 @@ class ClusterEngine:
             return answer
         if stale and (local := self._replica()) is not None:
             return await execute_if_served(request, local)
-        if (vicinity := self.watch.vicinity) is not None and request.is_near and allows_local_reads():
+        if (
+            (vicinity := self.watch.vicinity) is not None
+            and request.allows_local_read
+            and allows_local_reads()
+        ):
             wire_request, resource_id = to_wire_form(request), _resource_id_of(request)
             near: A = read(
                 await self._read_nearby(vicinity.reads, request.method, lambda _: wire_request, resource_id)

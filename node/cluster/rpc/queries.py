@@ -64,7 +64,7 @@ class Query[A](Struct, frozen=True, array_like=True):
     allowed_callers: ClassVar[Literal["voters", "any node"]] = "voters"
     is_bare: ClassVar[bool] = False
     """Whether the query's only field is sent alone, without the enclosing array."""
-    is_near: ClassVar[bool] = False
+    allows_local_read: ClassVar[bool] = False
     """Whether any replica can execute the query, for routes with region-local reads
     (node/features/regions/local_reads/router.py).
     """

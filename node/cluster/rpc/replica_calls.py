@@ -65,7 +65,6 @@ class ReplicaCalls:
         await self._coordinator.commands.read_barrier()
         if level_support(self._coordinator.cluster.members()).reachable < REGIONS_LEVEL:
             raise witness_too_early()
-        self._coordinator.commands.check_level(REGIONS_LEVEL)
         return await self._on_admit(caller, payload)
 
     async def _on_changes(self, caller: str, payload: bytes) -> bytes:

@@ -119,7 +119,7 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
         return NotFound(result.message)
     if result.code == "idempotency_key_reused":
         used = result.message
-        if by is not None and by.asks:  # The caller may not be allowed to see that execution.
+        if by is not None and by.permission:  # The caller may not be allowed to see that execution.
             used = used.partition(" (execution ")[0]
         return RequestInvalid(f"{used}; use a different key for this request", code=Conflict.code)
     if result.code in _JOIN_STATUS:

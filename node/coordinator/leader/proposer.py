@@ -227,8 +227,10 @@ class Proposer:
         guard, known = None, None
         if caller is not None:
             # Unaudited commands only prepare the change.
-            if caller.carries and command.audit_description() is not None:
-                guard = c.ClaimChangeRequest(caller.tenant, caller.carries, caller.carrier)
+            if caller.change_request and command.audit_description() is not None:
+                guard = c.ClaimChangeRequest(
+                    caller.tenant, caller.change_request, caller.change_request_attempt
+                )
             if not isinstance(command, c.Signal):  # The groups of an approver are never stored.
                 self.on_caller(caller)
             known = caller.as_logged()

@@ -128,7 +128,7 @@ async def run_sql(call: Call) -> SqlResponse:
     return SqlResponse.of(found)
 
 
-@Route("GET /v1/analytics/tables", "getAnalyticsTables", Permission.LOOK, problems=(400,))
+@Route("GET /v1/analytics/tables", "getAnalyticsTables", Permission.VIEW, problems=(400,))
 async def get_tables(call: Call) -> Annotated[Sequence[TableSchema], Envelope("AnalyticsTables", "tables")]:
     """List the analytics tables, with the type and description of each column."""
     call.query()

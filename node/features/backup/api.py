@@ -91,7 +91,7 @@ PendingPeriodsPage = Annotated[Page[PendingPeriod], Envelope("PendingPeriodsPage
 PendingWritesPage = Annotated[Page[PendingWrites], Envelope("PendingWritesPage", "items")]
 
 
-@Route("GET /v1/cluster/pause", "getClusterPause", Permission.LOOK, problems=(503,))
+@Route("GET /v1/cluster/pause", "getClusterPause", Permission.VIEW, problems=(503,))
 async def pause(call: Call) -> ClusterPause:
     """List the partitions that are paused after a restore or recovery."""
     return await _pause_of(call)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
 from msgspec.structs import replace
 
 from node.cluster.classified_data import classified_data
@@ -17,7 +15,7 @@ from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.refusal import Refusal
 from node.features.triggers.runs.after_restore import skip_periods
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUME_AFTER_RESTORE_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 
 
 class PauseAfterRestore(InternalCommand, frozen=True, tag=132):
@@ -25,8 +23,6 @@ class PauseAfterRestore(InternalCommand, frozen=True, tag=132):
 
     It also notifies the tables (`Rows.reset_after_recovery`), and terminates the live executions that lack their keys.
     """
-
-    feature_level: ClassVar[int] = RESUME_AFTER_RESTORE_LEVEL
 
     def apply(self, t: Transition) -> None:
         if t.state.level >= LEVEL_0_24:
@@ -69,8 +65,6 @@ class ResumeCluster(Command, frozen=True, tag=677):
 
 class SuspendAccess(InternalCommand, frozen=True, tag=480):
     """Suspends every unexpired token and grant, because revocations may have been lost in a restore or recovery."""
-
-    feature_level = LEVEL_0_23
 
     def apply(self, t: Transition) -> CommandResponse:
         tokens, rights = t.state.access.tokens, t.state.rights

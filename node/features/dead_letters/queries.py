@@ -63,7 +63,7 @@ class ListDeadLetters(Query[Page[DeadLetterView]], frozen=True, tag=1):
 
     method = "engine.letters"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     filter: DeadLetterFilter
     limit: int = 50
     cursor: str | None = None
@@ -88,7 +88,7 @@ class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):
 
     method = "engine.letters"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     filter: DeadLetterFilter
     limit: int = 100
 
@@ -127,7 +127,7 @@ class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
 
     method = "engine.letters"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     id: str
     with_inputs: bool = False
 

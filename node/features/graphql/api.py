@@ -46,7 +46,7 @@ _STATUSES: Final = {"forbidden": 403, "not_found": 404, "document_unknown": 404,
 @Route(
     "POST /v1/graphql",
     "postGraphql",
-    Permission.LOOK,
+    Permission.VIEW,
     {200: "GraphqlAnswer"},
     body=GraphqlBody,
     problems=(400, 408, 413, 415, 429, 503),
@@ -71,7 +71,7 @@ async def _open_socket(call: Call) -> AnyReply:
 @Route(
     "GET /v1/graphql",
     "getGraphql",
-    Permission.LOOK,
+    Permission.VIEW,
     {200: "GraphqlAnswer"},
     problems=(400, 405, 429, 503),
     content=_CONTENT,

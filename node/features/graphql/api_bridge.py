@@ -42,7 +42,6 @@ from node.features.graphql.resolver.messages import (
     OperationRequest,
     SubscriptionSpec,
 )
-from node.schema.feature_levels import GRAPHQL_LEVEL
 
 _PATH_PARAMETER: Final = re.compile(r"\{(\w+)\}")
 # for the trace span of a mutation
@@ -57,7 +56,6 @@ Work = Callable[[], Coroutine[Any, Any, None]]
 @Route("GET /v1/changes", "followChanges", Permission.READ, {200: ""}, resource="Some")
 async def get_changes_cursor(call: Call) -> AnyReply:
     """Return the current changes cursor to a caller who may follow changes. This route has no URL of its own."""
-    call.check_level(GRAPHQL_LEVEL, "subscriptions to `changes`")
     cursor = cursor_of(
         log_name(call.node.service(GraphqlResolverService).cluster_id, call.caller.epoch),
         (await call.call_leader(PollChanges())).log_index,
@@ -90,8 +88,8 @@ def inner_call(call: Call, request: OperationRequest, headers: Mapping[str, str]
         route.name, route.method, target, kind, request.body, tuple(headers.items()) if headers else ()
     )
     caller = call.caller
-    if caller.asks or request.wants_masks:
-        caller = replace(caller, asks="", wants_masks=caller.wants_masks or request.wants_masks)
+    if caller.permission or request.wants_masks:
+        caller = replace(caller, permission="", wants_masks=caller.wants_masks or request.wants_masks)
     sent = ReplayedRequest(stored, caller.request_id)
     sent.remote = caller.address
     return Call(

@@ -371,7 +371,9 @@ async def _build_message(
         since = before.entry if pending.reads_log else changed.up_to
         also = [(id, workflow) for id, _, workflow, _ in pending.moved[:limit]]
         with acting_as(call.caller):
-            caller = await call.server.guard.authorize(replace(call.caller, asks=""), get_changes_cursor, {})
+            caller = await call.server.guard.authorize(
+                replace(call.caller, permission=""), get_changes_cursor, {}
+            )
         with acting_as(caller):
             changed = await call.call_leader(
                 ListChanges(since, changed.up_to, group.kinds, group.workflow, limit, also)

@@ -50,7 +50,7 @@ class GetDocument(Query[TrustedDocument], frozen=True, tag=1):
 
     method = _METHOD
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     tenant: str
     id: str
 

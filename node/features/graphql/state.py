@@ -12,7 +12,6 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import GRAPHQL_LEVEL
 
 PREFIX: Final = "sha256:"
 documents_max: Final = 1000
@@ -82,7 +81,6 @@ def id_of(text: str) -> str:
 class PutDocument(Command, frozen=True, tag=355):
     """Adds a trusted document. If it already exists, only its name is updated, provided that one is given."""
 
-    feature_level = GRAPHQL_LEVEL
     tenant: str
     text: str
     name: str
@@ -116,7 +114,6 @@ class PutDocument(Command, frozen=True, tag=355):
 class DeleteDocument(Command, frozen=True, tag=356):
     """Deletes a trusted document."""
 
-    feature_level = GRAPHQL_LEVEL
     tenant: str
     id: str
 

@@ -144,7 +144,7 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
     classes = classes_of(fields.classes, fields.subject)
     if is_mask(put.value, (*classes, *BUILT_IN_CLASSES)):
         raise invalid_value("value", "is a masked value: provide the real value")
-    classified = PutClassifiedKvMutation(**asdict(put), says_subjects=fields.subject is not None)
+    classified = PutClassifiedKvMutation(**asdict(put), sets_subjects=fields.subject is not None)
     if not classes:
         return await call.call_leader(
             put if call.node.level() < PutClassifiedKvMutation.feature_level else classified
@@ -155,7 +155,9 @@ async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvV
     stored = await call.call_leader(
         replace(classified, value=encryptor.encrypt(put.value), operation=operation, row=msgpack.encode(row))
     )
-    return stored if call.caller.wants_masks or call.caller.carries else replace(stored, value=put.value)
+    return (
+        stored if call.caller.wants_masks or call.caller.change_request else replace(stored, value=put.value)
+    )
 
 
 @Route(

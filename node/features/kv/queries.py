@@ -18,7 +18,6 @@ from node.errors import NotFound
 from node.features.kv import state
 from node.features.kv.state import VALUES, KvEntry
 from node.language.messages import NewDataKey, WorkflowClassification
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.schema.json_fields import After, Doc, JsonName, OmitIfEmpty, Schema, Timestamp, schema_name
 from node.schema.pages import Page
 from node.values.class_keys import ClassKeys
@@ -53,7 +52,7 @@ class GetKv(Query[KvView], frozen=True, tag=1):
     method = "engine.kv"
     masks_credentials = True
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     tenant: str
     key: str
 
@@ -70,7 +69,7 @@ class ListKv(Query[Page[KvView]], frozen=True, tag=2):
     method = "engine.kv"
     masks_credentials = True
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     tenant: str
     prefix: str
     limit: int
@@ -109,9 +108,8 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
     The response has the mask instead of the value, which the writer already knows.
     """
 
-    feature_level = CLASSIFICATION_LEVEL
     row: Plain = b"\xc0"
-    says_subjects: bool = False
+    sets_subjects: bool = msgspec.field(default=False, name="says_subjects")
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
         row = msgspec.msgpack.decode(self.row, type=NewDataKey | None)
@@ -127,7 +125,7 @@ class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
             self.value,
             self.if_revision,
             self.operation,
-            state.KvClassification(row, self.says_subjects),
+            state.KvClassification(row, self.sets_subjects),
         )
         view = _view(
             self.key,

@@ -13,7 +13,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from node.cluster.classified_data import classified_data
 from node.coordinator.state.apply_context import ApplyContext
@@ -231,7 +231,7 @@ class KvClassification(Struct, array_like=True, frozen=True):
     """
 
     row: NewDataKey | None
-    says_subjects: bool
+    sets_subjects: bool = field(name="says_subjects")
 
 
 class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
@@ -299,7 +299,7 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
             )
         if self.marks is None or (new := self.marks.row) is None:
             return
-        if before is not None and before.subjects and not self.marks.says_subjects:
+        if before is not None and before.subjects and not self.marks.sets_subjects:
             raise Refusal(
                 "conflict",
                 f"{self.key!r} has a data subject, but an erasure would not find the new value: provide its "

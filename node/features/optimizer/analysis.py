@@ -39,7 +39,6 @@ from node.features.optimizer.simulation.queries import nodes_of
 from node.features.optimizer.state import RecordAnalysis, suggestions_row, track_record_of
 from node.features.optimizer.suggestion import HISTORY_DAYS, RuleFinding
 from node.language.runtime.input_digest import EdgeInputUsage
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 if TYPE_CHECKING:
     from node.api.shared.analytics import AnalyticsQueryService
@@ -156,7 +155,6 @@ class WorkflowAnalysis:
         Raises `NoSpareCpu`, `NotFound`, `Conflict`, and the errors of analytics queries and proposals.
         """
         leader, key, (tenant, id) = self._leader, self._key, name_of(self._key)
-        leader.commands.check_level(OPTIMIZING_LEVEL)
         await self._check_can_continue()
         state, now = leader.state, leader.cluster_clock.now()
         workflow = find_registered(state, tenant, id)

@@ -44,7 +44,6 @@ from node.features.workflows.releases.canary_options import (
     CanaryShares,
     parse_canary_options,
 )
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 
 __all__ = ["SCHEMAS"]  # Route discovery reads `SCHEMAS` from this module.
 
@@ -261,7 +260,6 @@ async def _authorized_workflow_id(call: Call) -> str:
     id = workflow_id_of(call)
     for permission in (Permission.WORKFLOWS, Permission.READ):
         await call.check(permission, PolicyResource("Workflow", id))
-    call.check_level(OPTIMIZING_LEVEL, "suggestions and what-if")
     return id
 
 
@@ -285,7 +283,7 @@ async def _validate_payload(call: Call, payload: bytes) -> bytes:
     Raises `RequestInvalid`.
     """
     payload = payload.decode(errors="replace").encode()
-    check = partial(call.node.check, packages=await call.node.catalog.shelf())
+    check = partial(call.node.check, packages=await call.node.catalog.current())
     report = await asyncio.to_thread(check, payload)
     if report.plan is None:
         problems = [Problem(each.path, each.message, each.code) for each in report.problems]

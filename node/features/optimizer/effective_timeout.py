@@ -23,7 +23,7 @@ class EffectiveTimeout(NamedTuple):
     where: str
 
 
-def effective_timeout(step: OutlineStep, level: int) -> EffectiveTimeout | None:
+def effective_timeout(step: OutlineStep, language_version: int) -> EffectiveTimeout | None:
     """Return the step's shortest timeout, or None if a template computes one of them."""
     policy_timeout_s = step.policy.timeout_s
     found = (
@@ -33,9 +33,11 @@ def effective_timeout(step: OutlineStep, level: int) -> EffectiveTimeout | None:
     )
     if step.type != "http":
         return found
-    written = step.data.get("timeout") if level > 1 else None
+    written = step.data.get("timeout") if language_version > 1 else None
     seconds = Settings().http_timeout_ns / 1e9 if written is None else duration_s(written)
     if seconds is None:
         return None
-    request_timeout = EffectiveTimeout(seconds, "http_failed" if level > 1 else "step_failed", "http")
+    request_timeout = EffectiveTimeout(
+        seconds, "http_failed" if language_version > 1 else "step_failed", "http"
+    )
     return request_timeout if seconds < found.seconds else found

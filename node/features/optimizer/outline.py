@@ -16,7 +16,7 @@ from node.language.packages.pins import Packages
 from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_type, placeholder_step_types, python_name
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
 from node.language.versions.fingerprint import parse_definition_json
 
@@ -75,16 +75,16 @@ class WorkflowOutline:
         return found
 
     @property
-    def level(self) -> int:
+    def language_version(self) -> int:
         """The language version."""
-        return self.plan.level
+        return self.plan.language_version
 
     @cached_property
     def steps(self) -> dict[str, OutlineStep]:
         """The steps by ID, in execution order."""
         plan, found = self.plan, {}
         guards_after: dict[str, list[str]] = {}
-        for step in plan.steps if plan.level > 1 else ():
+        for step in plan.steps if plan.language_version > 1 else ():
             if step.type in GUARDS and step.sources:
                 guards_after.setdefault(step.sources[0][0], []).append(step.id)
         for segment in plan.segments:
@@ -99,7 +99,7 @@ class WorkflowOutline:
                     step.effect,
                     step.step.raw or {},
                     segment.policy or StepPolicy(),
-                    python_name(step.step, plan.level),
+                    python_name(step.step, plan.language_version),
                     plan.places[step.id].loops,
                     tuple(guards),
                     task_steps,
@@ -125,7 +125,7 @@ class WorkflowOutline:
     @cached_property
     def has_restart(self) -> bool:
         """Whether the workflow has a built-in `restart` step."""
-        return any(is_built_in(step.step, RESTART, self.level) for step in self.plan.steps)
+        return any(is_built_in(step.step, RESTART, self.language_version) for step in self.plan.steps)
 
     def guard_of(self, step: OutlineStep, type: str) -> OutlineStep | None:
         """Return the step's guard of this type (`retry`, `timeout` or `try_catch`), if it has one."""
@@ -133,7 +133,7 @@ class WorkflowOutline:
 
     def _compile(self, payload: bytes, default_effect: str) -> Plan:
         try:
-            names = placeholder_step_types(parse_definition_json(payload)).keys() - LEVEL1.keys()
+            names = placeholder_step_types(parse_definition_json(payload)).keys() - V1_STEP_TYPES.keys()
         except ValueError, RecursionError, AttributeError:
             names = set()  # The loader reports the error.
         registry = {
@@ -149,7 +149,7 @@ class WorkflowOutline:
             )
             for pin, package in self._packages.items()
         }
-        return compile_plan(load(payload, registry={**registry, **LEVEL1}, packages=packages))
+        return compile_plan(load(payload, registry={**registry, **V1_STEP_TYPES}, packages=packages))
 
 
 def _effects_of(plan: Plan, control: ControlPlan | None) -> dict[str, str]:
@@ -163,7 +163,7 @@ def _effects_of(plan: Plan, control: ControlPlan | None) -> dict[str, str]:
     found: dict[str, str] = {}
     for step in plan.steps:
         policy = step.step.policy or StepPolicy()
-        if (name := python_name(step.step, plan.level)) and policy.effect is None:
+        if (name := python_name(step.step, plan.language_version)) and policy.effect is None:
             effect = stored.get(step.id, "read" if policy.hedge else "write")
             found[name] = max(found.get(name, "pure"), effect, key=_EFFECT_ORDER.index)
     return found

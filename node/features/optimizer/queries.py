@@ -38,7 +38,6 @@ from node.features.optimizer.views import (
     suggestions_view,
     unavailable_reason,
 )
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
@@ -233,7 +232,6 @@ class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SuggestionsView:
         _check_permissions(leader, self.workflow_id, for_real=False)
         key = _key(leader, self.workflow_id)
-        leader.commands.check_level(OPTIMIZING_LEVEL)
         command = state.RecordDecline(
             key,
             self.key,
@@ -302,7 +300,6 @@ def _check_permissions(
 
 
 def _check_available(leader: Coordinator) -> None:
-    leader.commands.check_level(OPTIMIZING_LEVEL)
     if missing := unavailable_reason(leader):
         raise Conflict(missing)
 

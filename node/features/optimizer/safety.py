@@ -114,11 +114,11 @@ def _field_risks(outline: WorkflowOutline, edit: SetField) -> Iterator[str]:
         is_known = name in _SAFE_POLICY_FIELDS
     else:
         step = outline.steps[edit.step]
-        if outline.level > 1 and step.type == "timeout":
+        if outline.language_version > 1 and step.type == "timeout":
             yield f"`{step.id}` is a guard whose result includes its timeout"
-        if outline.level > 1 and step.type == "retry":
+        if outline.language_version > 1 and step.type == "retry":
             yield f"`{step.id}` is a guard that handles failures"
-        is_known = top == "data" and outline.level > 1 and (step.type, name) in _SAFE_DATA_FIELDS
+        is_known = top == "data" and outline.language_version > 1 and (step.type, name) in _SAFE_DATA_FIELDS
     if not is_known:
         yield f"it changes `{'.'.join(edit.path)}`, which may affect a result"
 
@@ -132,11 +132,11 @@ def _workflow_risks(before: WorkflowOutline, after: WorkflowOutline) -> Iterator
 def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) -> Iterator[str]:
     for each in (old, *map(outline.steps.__getitem__, old.loops)):
         yield from _failure_risks(each)
-    if outline.level > 1 and old.segment.shared_state:
+    if outline.language_version > 1 and old.segment.shared_state:
         yield f"`{old.id}` uses shared state"
     was, now = old.policy, new.policy
     if (
-        effective_timeout(old, outline.level) != effective_timeout(new, outline.level)
+        effective_timeout(old, outline.language_version) != effective_timeout(new, outline.language_version)
         or was.timeout_s != now.timeout_s
     ):
         yield from _timeout_risks(outline, old, new)
@@ -182,7 +182,10 @@ def _failure_risks(step: OutlineStep) -> Iterator[str]:
 
 
 def _timeout_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) -> Iterator[str]:
-    was, now = effective_timeout(old, outline.level), effective_timeout(new, outline.level)
+    was, now = (
+        effective_timeout(old, outline.language_version),
+        effective_timeout(new, outline.language_version),
+    )
     if _writes(old):
         yield f"`{old.id}` writes, and a timeout could interrupt the write"
     if was is None or now is None:
@@ -193,7 +196,7 @@ def _timeout_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep)
         yield f"on a timeout, `{old.id}` would fail with `{now.code}` instead of `{was.code}`"
     elif not now.seconds:
         yield f"`{old.id}` would have no time at all"
-    elif outline.level == 1 and old.policy.retry is not None:
+    elif outline.language_version == 1 and old.policy.retry is not None:
         yield f"`{old.id}` could be retried in cases where the execution now times out"
 
 
@@ -238,7 +241,7 @@ def _load_risks(outline: WorkflowOutline, steps: Sequence[OutlineStep]) -> Itera
             yield f"`{step.id}` writes, and would do so in a different order"
         if step.effect == "wait" and step.type not in _PASSIVE_WAIT_TYPES:
             yield f"the result of `{step.id}` depends on when it runs"
-        if outline.level > 1 and step.segment.shared_state:
+        if outline.language_version > 1 and step.segment.shared_state:
             yield f"`{step.id}` uses shared state"
         yield from _failure_risks(step)
     for step in outline.steps.values():

@@ -33,7 +33,6 @@ from node.features.optimizer.rows import (
 from node.features.optimizer.suggestion import RuleFinding
 from node.features.workflows.releases import canary_analysis, release_progress
 from node.features.workflows.releases.state import BeginRelease, release_running_message
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from thaiyyal.api.workflows.names import LIVE
 
 SUGGESTIONS: Final = Table(
@@ -102,7 +101,6 @@ def _format_numbers(numbers: tuple[int, ...]) -> str:
 class RecordAnalysis(InternalCommand, frozen=True, tag=431):
     """Stores the findings of an analysis. `unseen` lists the rules that did not finish."""
 
-    feature_level = OPTIMIZING_LEVEL
     workflow: str
     seen: AnalysisSummary
     found: list[RuleFinding]
@@ -126,7 +124,6 @@ class RecordAnalysis(InternalCommand, frozen=True, tag=431):
 class _UserCommand(Command, frozen=True):
     """Base class of the commands that users request. Repeating one with the same `key` changes nothing."""
 
-    feature_level = OPTIMIZING_LEVEL
     workflow: str
     key: str
 
@@ -251,7 +248,6 @@ class StartExperiment(_UserCommand, frozen=True, tag=434):
 class StartExperimentRound(BeginRelease, frozen=True, tag=435):
     """Starts the release of the current round, whose version contains the suggestions in `numbers`."""
 
-    feature_level = OPTIMIZING_LEVEL
     numbers: tuple[int, ...]
 
     def check(self, workflow: StoredWorkflow) -> None:
@@ -288,7 +284,6 @@ class PassExperimentStage(InternalCommand, frozen=True, tag=436):
     `proven` is set if the next stage sends all starts to the new version.
     """
 
-    feature_level = OPTIMIZING_LEVEL
     workflow: str
     release: int
     step: int
@@ -317,7 +312,6 @@ class EndExperimentRound(Command, frozen=True, tag=437):
     - `alone`: it is unknown which suggestion is at fault, so each must be tried separately.
     """
 
-    feature_level = OPTIMIZING_LEVEL
     workflow: str
     release: int
     results: tuple[SuggestionResult, ...]

@@ -29,7 +29,6 @@ from node.features.optimizer.state import (
     why_not_automatic,
 )
 from node.features.optimizer.suggestion import RuleFinding
-from node.schema.feature_levels import OPTIMIZING_LEVEL
 from node.schema.json_fields import After, Count
 from node.values.fields import Plain
 
@@ -154,7 +153,6 @@ def suggestions_view(leader: Coordinator, key: str) -> SuggestionsView:
 def unavailable_reason(leader: Coordinator) -> str:
     """Return why the cluster cannot make suggestions, or an empty string if it can."""
     try:
-        leader.commands.check_level(OPTIMIZING_LEVEL)
         optimizer_of(leader)
     except ThaiyyalError as error:
         return error.message

@@ -23,7 +23,6 @@ from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.responses import RegionsResponse
 from node.features.regions.rows import drill_s_max, drill_s_min
 from node.language.policies.regions import checked_region
-from node.schema.feature_levels import REGIONS_LEVEL
 
 TAG: Final = "regions"
 TAG_ABOUT: Final = "Inspect and drain regions, and run failover drills."
@@ -114,7 +113,6 @@ def _region(call: Call) -> str:
         name = checked_region(call.parameters["name"])
     except ValueError as error:
         raise ApiError("invalid_value", str(error), problems=[Problem("name", str(error))]) from None
-    call.check_level(REGIONS_LEVEL, "region drains and drills")
     return name
 
 

@@ -24,7 +24,6 @@ from node.features.regions.scheduling.wait_reasons import PREFER_REGION_HINT, wh
 from node.identity.sites import site_of
 from node.language.messages import ControlPlan, Usage
 from node.language.policies.regions import REGION
-from node.schema.feature_levels import REGIONS_LEVEL
 
 
 class RegionPlacement(TaskPlacement):
@@ -39,8 +38,6 @@ class RegionPlacement(TaskPlacement):
 
 class SiteAdmission(MemberAdmission):
     """Refuses a node whose site is invalid or has changed, or whose region would be one too many."""
-
-    feature_level = REGIONS_LEVEL
 
     def check_member(self, state: State, member: ClusterMember) -> None:
         check_member_site(state.membership.members, member)

@@ -15,7 +15,6 @@ from node.features.regions.drills.controller import drill_controller_of
 from node.features.regions.drills.views import DrillView, drill_view
 from node.features.regions.partition_survey import PartitionSurvey
 from node.features.regions.rows import Drill, RegionTables, drill_s_max, drill_s_min
-from node.schema.feature_levels import REGIONS_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -74,7 +73,6 @@ class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
     operation: OnceKey = ""
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
-        leader.commands.check_level(REGIONS_LEVEL)
         if not drill_s_min <= self.for_s <= drill_s_max:
             text = (
                 f"a drill must last from {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"

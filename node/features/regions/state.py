@@ -23,13 +23,11 @@ from node.features.regions.rows import (
 )
 from node.identity.sites import site_of
 from node.language.policies.regions import regions_max
-from node.schema.feature_levels import REGIONS_LEVEL
 
 
 class SetHome(InternalCommand, frozen=True, tag=460):
     """Sets the region in which the leader should run. "" means any region."""
 
-    feature_level = REGIONS_LEVEL
     region: str
 
     def apply(self, context: ApplyContext) -> HomeRegion:
@@ -43,7 +41,6 @@ class DrainRegion(Command, frozen=True, tag=461):
     """
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     region: str
     on: bool
     by: str
@@ -83,7 +80,6 @@ class StartDrill(Command, frozen=True, tag=462):
     """
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     region: str
     for_s: float
     by: str
@@ -122,7 +118,6 @@ class StopDrill(Command, frozen=True, tag=463):
     """Stops a region's drill at a user's request. A drill that is already ending is not affected."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     region: str
     by: str
 
@@ -142,7 +137,6 @@ class SetDrillWritePause(InternalCommand, frozen=True, tag=468):
     """Pauses or resumes all write tasks around a leader change. See `DrillWriteState`."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
     writes: DrillWriteState
 
@@ -158,7 +152,6 @@ class IsolateRegion(InternalCommand, frozen=True, tag=464):
     """Starts the isolation of the region's nodes, once no write would be left in doubt."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
 
     def apply(self, context: ApplyContext) -> Drill:
@@ -170,7 +163,6 @@ class RecordFailoverPause(InternalCommand, frozen=True, tag=465):
     """Records how long the cluster had no leader, and resumes writes. `took_over` is empty if the leader stayed."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
     pause_s: float
     took_over: str
@@ -192,7 +184,6 @@ class RecordRepeatedTasks(InternalCommand, frozen=True, tag=469):
     """Records how many tasks were lost with the region, and so run again."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
     tasks: int
 
@@ -205,7 +196,6 @@ class EndRegionIsolation(InternalCommand, frozen=True, tag=466):
     """Ends the isolation, or cancels a drill whose isolation has not started."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
     outcome: DrillOutcome
     reason: str
@@ -219,7 +209,6 @@ class EndDrill(InternalCommand, frozen=True, tag=467):
     """Finishes a drill. `not_as_before` lists what has not returned to its earlier state."""
 
     is_shared = True
-    feature_level = REGIONS_LEVEL
     number: int
     not_as_before: tuple[str, ...]
 

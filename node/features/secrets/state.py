@@ -6,13 +6,11 @@ from __future__ import annotations
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.schema.feature_levels import LINKED_SECRETS_LEVEL
 
 
 class LinkSecret(Command, frozen=True, tag=170):
     """Links a secret to a location, replacing any stored secret or link of that name."""
 
-    feature_level = LINKED_SECRETS_LEVEL
     tenant: str
     name: str
     place: str
@@ -28,7 +26,6 @@ class LinkSecret(Command, frozen=True, tag=170):
 class UnlinkSecret(Command, frozen=True, tag=171):
     """Removes a link. It never deletes a stored secret."""
 
-    feature_level = LINKED_SECRETS_LEVEL
     tenant: str
     name: str
 

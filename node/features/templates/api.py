@@ -43,7 +43,6 @@ from node.features.templates.publishing.api import find_secrets, get_drawn_sampl
 from node.features.templates.queries import CatalogueListing, CheckCanAddCatalogue, RemoveCatalogueMutation
 from node.features.templates.render import CatalogueView
 from node.features.templates.state import BUILT_IN
-from node.schema.feature_levels import TEMPLATES_LEVEL
 from node.schema.json_fields import Count, Doc, Envelope
 
 # Re-exported because routes are discovered in this module.
@@ -346,7 +345,6 @@ def _service_for_fetching(call: Call) -> TemplateService:
             "cluster members` shows them)"
         )
         raise RequestInvalid(text, code="role_forbidden", status=403)
-    call.check_level(TEMPLATES_LEVEL, "catalogues")
     return service
 
 

@@ -152,7 +152,7 @@ def _template_details(found: GalleryTemplate, available: frozenset[str]) -> dict
 async def _available_to(call: Call) -> frozenset[str]:
     tenant, vault = call.caller.tenant, call.node.vault
     await vault.catch_up(tenant)
-    packages = await call.node.catalog.shelf()
+    packages = await call.node.catalog.current()
     packaged_steps = [step for each in packages.values() for step in each.steps]
     return available_prerequisites(
         pins=packages,

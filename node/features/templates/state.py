@@ -18,7 +18,6 @@ from node.coordinator.state.row_movers import RowLimit, RowMover
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, SharedRows, Table
 from node.features.templates.format.editions import CatalogueEdition, replacement_problem
-from node.schema.feature_levels import TEMPLATES_LEVEL
 
 BUILT_IN: Final = "built-in"
 """The name of the built-in catalogue, which has no row."""
@@ -127,7 +126,6 @@ CATALOGUES: Final = Table(
 class AddCatalogue(_CatalogueCommand, frozen=True, tag=400):
     """Adds a catalogue with its first edition."""
 
-    feature_level = TEMPLATES_LEVEL
     name: str
     row: Catalogue
 
@@ -150,7 +148,6 @@ class AddCatalogue(_CatalogueCommand, frozen=True, tag=400):
 class RenewCatalogue(_CatalogueCommand, frozen=True, tag=401):
     """Replaces a catalogue's edition."""
 
-    feature_level = TEMPLATES_LEVEL
     name: str
     revision: str
     taken: StoredEdition
@@ -174,7 +171,6 @@ class RenewCatalogue(_CatalogueCommand, frozen=True, tag=401):
 class RecordCatalogueCheck(_CatalogueCommand, frozen=True, tag=402):
     """Records a check that found no new edition, because of `problem` or because nothing changed."""
 
-    feature_level = TEMPLATES_LEVEL
     name: str
     revision: str
     problem: str
@@ -194,7 +190,6 @@ class RecordCatalogueCheck(_CatalogueCommand, frozen=True, tag=402):
 class RemoveCatalogue(_CatalogueCommand, frozen=True, tag=403):
     """Removes a catalogue. Workflows that were created from its templates remain."""
 
-    feature_level = TEMPLATES_LEVEL
     name: str
     revision: str
 

@@ -88,7 +88,7 @@ def hook_url(call: Call, name: str, token: str) -> str:
 
 def webhook_url(call: Call, view: ScheduleView) -> str | None:
     """Return the URL of a webhook, but only for a caller who may edit it."""
-    if view.hook is not None and (call.caller.asks or permits(call.caller, Permission.WRITE)):
+    if view.hook is not None and (call.caller.permission or permits(call.caller, Permission.WRITE)):
         return hook_url(call, view.name, codec.decode(view.hook))
     return None
 

@@ -6,7 +6,7 @@ on a calendar or time zone and puts it in the command, because other replicas ma
 
 from __future__ import annotations
 
-from typing import ClassVar, Literal
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -59,7 +59,7 @@ from node.features.triggers.runs.incomplete_runs import record_incomplete
 from node.features.triggers.runs.progress import advance_progress, append_log_entry, close_log, save_progress
 from node.features.triggers.runs.waiting import cancel_waiting, unblock_dependents, unblock_runs
 from node.features.triggers.stored_deliveries import delete_requests, store_delivery
-from node.schema.feature_levels import LEVEL_0_23, TRIGGERS_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 _TABLES = (
@@ -87,7 +87,6 @@ _MESSAGE_TRIGGER_COMMANDS = (
 class PutScheduleCommand(Command, frozen=True, tag=121):
     """Creates or updates a schedule. `before` is the watermark that the leader saw, or None for a new schedule."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     schedule: Schedule
@@ -164,7 +163,6 @@ class PutScheduleCommand(Command, frozen=True, tag=121):
 class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
     """Replaces the secret token of a webhook, which invalidates its previous URL."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     hook: bytes
@@ -183,7 +181,6 @@ class RotateWebhookUrlCommand(Command, frozen=True, tag=133):
 class DeleteScheduleCommand(Command, frozen=True, tag=122):
     """Deletes a schedule. Queued runs are cancelled, unless they hold messages or other callers' starts."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     protects_deliveries: bool = (
@@ -224,7 +221,6 @@ class DeleteScheduleCommand(Command, frozen=True, tag=122):
 class PauseScheduleCommand(Command, frozen=True, tag=123):
     """Pauses or resumes a schedule. `before` is the watermark up to which the leader has decided."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     before: Watermark
@@ -253,7 +249,6 @@ class PauseScheduleCommand(Command, frozen=True, tag=123):
 class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
     """Records skipped or missed times, or a new next time. Runs that start use `commands.Start` instead."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     before: Watermark
@@ -283,7 +278,6 @@ class AdvanceSchedule(InternalCommand, frozen=True, tag=124):
 class ReportLateRun(InternalCommand, frozen=True, tag=125):
     """Starts the failure handler for a run that has not started and is past its deadline."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     time: float
@@ -301,7 +295,6 @@ class ReportLateRun(InternalCommand, frozen=True, tag=125):
 class PutBackfillCommand(Command, frozen=True, tag=126):
     """Creates a backfill."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -332,7 +325,6 @@ class PutBackfillCommand(Command, frozen=True, tag=126):
 class ChangeBackfillCommand(Command, frozen=True, tag=127):
     """Pauses, resumes or cancels a backfill. Started runs continue; cancelling also cancels the queued runs."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -362,7 +354,6 @@ class ChangeBackfillCommand(Command, frozen=True, tag=127):
 class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
     """Moves a backfill past times that it skips, or finishes it."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -389,7 +380,6 @@ class AdvanceBackfill(InternalCommand, frozen=True, tag=128):
 class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
     """Logs and stores a rejected delivery. An accepted delivery is stored with the start of its run."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     id: str
@@ -408,7 +398,6 @@ class RecordRejectedDeliveryCommand(InternalCommand, frozen=True, tag=131):
 class RecordDeliveryResponseCommand(InternalCommand, frozen=True, tag=494):
     """Stores the response to a delivery whose sender has waited for the workflow."""
 
-    feature_level: ClassVar[int] = LEVEL_0_23
     tenant: str
     name: str
     id: str
@@ -423,7 +412,6 @@ class RecordDeliveryResponseCommand(InternalCommand, frozen=True, tag=494):
 class DeleteRequestsCommand(InternalCommand, frozen=True, tag=496):
     """Deletes the stored requests of deliveries whose workflow has become classified."""
 
-    feature_level: ClassVar[int] = LEVEL_0_23
     tenant: str
     name: str
     ids: list[str]
@@ -435,7 +423,6 @@ class DeleteRequestsCommand(InternalCommand, frozen=True, tag=496):
 class PutCalendarCommand(Command, frozen=True, tag=129):
     """Creates or updates a calendar."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
     definition: bytes
@@ -465,7 +452,6 @@ class PutCalendarCommand(Command, frozen=True, tag=129):
 class DeleteCalendarCommand(Command, frozen=True, tag=130):
     """Deletes a calendar, unless a schedule uses it."""
 
-    feature_level: ClassVar[int] = TRIGGERS_LEVEL
     tenant: str
     name: str
 

@@ -36,14 +36,14 @@ _NEEDS_INPUT: Final = frozenset(
         "text_operation", "transform", "transpose", "unique", "visualization",
     }
 )  # fmt: skip
-_NEEDS_INPUT_LEVEL1: Final = frozenset(
+_NEEDS_INPUT_V1: Final = frozenset(
     {"condition", "expression", "switch", "while_loop", "retry", "timeout", "try_catch"}
 )
 
 
 def lint_workflow(plan: Plan) -> list[ValidationIssue]:
     """Return at most `findings_max` warnings about a workflow. Each check reports in payload order."""
-    checks = (*_CHECKS, *(_VERSION_2_CHECKS if plan.level > 1 else [check_quirks]))
+    checks = (*_CHECKS, *(_VERSION_2_CHECKS if plan.language_version > 1 else [check_quirks]))
     return list(islice((found for check in checks for found in check(plan)), findings_max))
 
 
@@ -74,23 +74,23 @@ def _check_resources(plan: Plan) -> Iterable[ValidationIssue]:
             yield ValidationIssue(f"{path}.memory_max", text)
 
 
-def needs_input(step: Step, level: int) -> bool:
+def needs_input(step: Step, language_version: int) -> bool:
     """Return whether the step fails if it has no incoming edge."""
     data: Mapping[str, Any] = step.data or {}
     if step.type == "cache":
         return data.get("cache_op") == "set"
     if step.type == "variable":
         return data.get("var_op") == "set"
-    if step.type == "for_each" and level == 2:
+    if step.type == "for_each" and language_version == 2:
         return data.get("items") is None
-    return step.type in _NEEDS_INPUT or (level == 1 and step.type in _NEEDS_INPUT_LEVEL1)
+    return step.type in _NEEDS_INPUT or (language_version == 1 and step.type in _NEEDS_INPUT_V1)
 
 
 def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         edges = 1 if plan.is_compensation_entry(step) else len(step.sources)
         path = f"nodes[{step.step.index}]"
-        if step.type == "operation" and edges > 2 and plan.level == 1:
+        if step.type == "operation" and edges > 2 and plan.language_version == 1:
             taken = " and ".join(repr(source) for source, _ in step.sources[:2])
             if all(handle is None for _, handle in step.sources):  # Conditional edges may be dead.
                 text = f"{step.id!r} uses only two inputs, {taken}; its other incoming edges are ignored"
@@ -100,7 +100,7 @@ def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
                 path,
                 f"{step.id!r} will fail: operation needs two inputs, but {'one' if edges else 'no'} edge leads to it",
             )
-        elif not edges and needs_input(step.step, plan.level):
+        elif not edges and needs_input(step.step, plan.language_version):
             yield ValidationIssue(
                 path, f"{step.id!r} will fail: {step.type} needs an input, but no edge leads to it"
             )

@@ -80,10 +80,10 @@ def find_mistakes(plan: Plan) -> list[ValidationIssue]:
 def _mistakes(plan: Plan) -> Iterator[ValidationIssue]:
     definition = plan.definition
     tree = json.loads(definition.canonical, parse_int=float, object_pairs_hook=object_from_pairs) or {}
-    if plan.level > 1:
+    if plan.language_version > 1:
         yield from check_keys(definition, tree)
     else:
         yield from check_missing_language(plan, tree)
         yield from check_ignored_features(definition, tree)
-    for check in (*(_VERSION_2_CHECKS if plan.level > 1 else ()), *_PYTHON_STEP_CHECKS):
+    for check in (*(_VERSION_2_CHECKS if plan.language_version > 1 else ()), *_PYTHON_STEP_CHECKS):
         yield from check(plan)

@@ -25,7 +25,9 @@ class RaceBranch(NamedTuple):
 
 def race_branches(plan: Plan) -> Iterator[tuple[StepPlan, list[RaceBranch]]]:
     """Yield each race with its branches. The rule for losers is that of node/coordinator/run/sagas/races.py."""
-    for race in islice((step for step in plan.steps if is_built_in(step.step, RACE, plan.level)), races_max):
+    for race in islice(
+        (step for step in plan.steps if is_built_in(step.step, RACE, plan.language_version)), races_max
+    ):
         place = plan.places[race.id]
         targets: dict[str, list[tuple[str, str | None]]] = {}
         for edge in plan.definition.edges:

@@ -23,7 +23,7 @@ from node.language.v2.facts import looks_like_facts
 from node.language.v2.step_types import SHAPES
 
 _NAME: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*", re.ASCII)
-_LEVEL1_EXPRESSIONS: Final = ("expression", "condition")
+_V1_EXPRESSIONS: Final = ("expression", "condition")
 
 
 class RenameResult(NamedTuple):
@@ -76,9 +76,9 @@ def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -
 class _StepRenamer:
     roots: tuple[str, ...] = ("node",)
 
-    def __init__(self, names: Mapping[str, str], level: int) -> None:
+    def __init__(self, names: Mapping[str, str], language_version: int) -> None:
         self.names = names
-        self.level = level
+        self.language_version = language_version
         self.unresolved: list[ValidationIssue] = []
 
     def rename_fields(self, item: Any, *fields: str) -> Any:
@@ -95,13 +95,13 @@ class _StepRenamer:
 
     def with_handler(self, holder: Any, field: str) -> Any:
         """Rename the step that a field in the `policy` of a step or workflow names."""
-        if self.level == 1 or not isinstance(holder, dict) or "policy" not in holder:
+        if self.language_version == 1 or not isinstance(holder, dict) or "policy" not in holder:
             return holder
         return holder | {"policy": self.rename_fields(holder["policy"], field)}
 
     def facts(self, given: Any) -> Any:
         """Rename references in a workflow's `facts`, unless that key holds editor data."""
-        if self.level == 1 or not looks_like_facts(given):
+        if self.language_version == 1 or not looks_like_facts(given):
             return given
         return {
             name: self._text(f"facts.{name}", text, self._expression2) if type(text) is str else text
@@ -111,7 +111,7 @@ class _StepRenamer:
     def with_data(self, path: str, node: Any) -> Any:
         if not isinstance(node, dict) or not isinstance(node.get("data"), dict):
             return node
-        data, field = node["data"], self._field1 if self.level == 1 else self._field2
+        data, field = node["data"], self._field1 if self.language_version == 1 else self._field2
         kind = node.get("type") or infer_type(data)
         return node | {
             "data": {name: field(f"{path}.data.{name}", kind, name, value) for name, value in data.items()}
@@ -129,7 +129,7 @@ class _StepRenamer:
 
     def _field1(self, path: str, kind: Any, name: str, value: Any) -> Any:
         """Rewrite a version 1 field. Keys are case-insensitive, and there are no templates."""
-        if name.lower() in _LEVEL1_EXPRESSIONS and type(value) is str:
+        if name.lower() in _V1_EXPRESSIONS and type(value) is str:
             return self._text(path, value, self._expression1)
         if name.lower() == "cases" and isinstance(value, list):
             return [self._case(f"{path}[{at}]", case, self._expression1) for at, case in enumerate(value)]
@@ -208,8 +208,8 @@ class _InputRenamer(_StepRenamer):
 
     roots = ("inputs", "context", "variables")
 
-    def __init__(self, names: Mapping[str, str], level: int, set_by_steps: set[str]) -> None:
-        super().__init__(names, level)
+    def __init__(self, names: Mapping[str, str], language_version: int, set_by_steps: set[str]) -> None:
+        super().__init__(names, language_version)
         self._shared = {old for old, new in names.items() if {old, new} & set_by_steps}
         self._warnings: list[str] = []
 
@@ -224,7 +224,12 @@ class _InputRenamer(_StepRenamer):
 
     def with_data(self, path: str, node: Any) -> Any:
         node = super().with_data(path, node)
-        if self.level > 1 and isinstance(node, dict) and node.get("type") == "restart" and "data" in node:
+        if (
+            self.language_version > 1
+            and isinstance(node, dict)
+            and node.get("type") == "restart"
+            and "data" in node
+        ):
             return node | {"data": self.rename_declared_inputs(node["data"])}
         return node
 
@@ -232,11 +237,19 @@ class _InputRenamer(_StepRenamer):
         """Rewrite a workflow's `subject`, which is an expression or an array of expressions."""
         if isinstance(given, list):
             return [self.subject(f"{path}[{at}]", each) for at, each in enumerate(given)]
-        return self._text(path, given, self._expression2) if self.level > 1 and type(given) is str else given
+        return (
+            self._text(path, given, self._expression2)
+            if self.language_version > 1 and type(given) is str
+            else given
+        )
 
     def with_keys(self, path: str, holder: Any) -> Any:
         """Rewrite the key expressions in the `policy` of a step or workflow."""
-        if self.level == 1 or not isinstance(holder, dict) or not isinstance(holder.get("policy"), dict):
+        if (
+            self.language_version == 1
+            or not isinstance(holder, dict)
+            or not isinstance(holder.get("policy"), dict)
+        ):
             return holder
         policy = dict(holder["policy"])
         if type(policy.get("key")) is str:

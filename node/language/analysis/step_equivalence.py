@@ -26,7 +26,7 @@ def step_fingerprint(plan: Plan, step: StepPlan) -> tuple[object, ...]:
 def canonical_step_data(plan: Plan, step: StepPlan) -> str:
     """Return the step's source data as canonical JSON."""
     raw = step.step.raw if step.step.raw is not None else step.step.data
-    is_built_in = plan.level == 1 or shape_of(step.step) is not None
+    is_built_in = plan.language_version == 1 or shape_of(step.step) is not None
     fields = {
         name: value
         for name, value in (raw or {}).items()

@@ -23,7 +23,7 @@ from node.language.plan import Plan, StepPlan
 from node.language.policies.node_labels import read_declared_labels
 from node.language.policies.policy import STEP_FIELDS, WORKFLOW_FIELDS
 from node.language.steps.base import Step
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.facts import looks_like_facts
 from node.language.v2.shapes import has_template
 
@@ -136,7 +136,9 @@ def check_quirks(plan: Plan) -> Iterator[ValidationIssue]:
     definition = plan.definition
     yield from chain(_dead_ports(definition), _unreachable(definition), _late_references(plan))
     for step, name in islice(_unknown_fields(definition), hints_max):
-        missing = [field.name for field in LEVEL1[step.type].fields if field.name not in (step.raw or {})]
+        missing = [
+            field.name for field in V1_STEP_TYPES[step.type].fields if field.name not in (step.raw or {})
+        ]
         for similar in get_close_matches(name[:200], missing, n=1, cutoff=0.75):
             text = f"unknown field {name!r} is ignored; did you mean {similar!r}?"
             yield ValidationIssue(f"nodes[{step.index}].data.{name}", text)
@@ -144,7 +146,7 @@ def check_quirks(plan: Plan) -> Iterator[ValidationIssue]:
 
 def _is_dead_edge(edge: FlowEdge, step: Step | None) -> bool:
     """Return whether the edge starts at a port that the result of its source can never select."""
-    if step is None or edge.handle is None or step.type not in LEVEL1 or step.type in _ANY_PORT:
+    if step is None or edge.handle is None or step.type not in V1_STEP_TYPES or step.type in _ANY_PORT:
         return False
     if step.type == "switch":
         cases = (step.data or {}).get("cases") or ()
@@ -195,8 +197,8 @@ def _late_references(plan: Plan) -> Iterator[ValidationIssue]:
 
 def _unknown_fields(definition: Definition) -> Iterator[tuple[Step, str]]:
     for step in definition.steps:
-        if step.type in LEVEL1 and isinstance(step.raw, Mapping):
-            known = {"label", *[field.name.lower() for field in LEVEL1[step.type].fields]}
+        if step.type in V1_STEP_TYPES and isinstance(step.raw, Mapping):
+            known = {"label", *[field.name.lower() for field in V1_STEP_TYPES[step.type].fields]}
             yield from ((step, name) for name in step.raw if name.lower() not in known and name[:1] != "_")
 
 
@@ -255,7 +257,7 @@ def _misread_steps(plan: Plan) -> Iterator[ValidationIssue]:
 
 
 def _expressions(step: StepPlan, field: str, value: Any) -> list[str]:
-    if step.type not in LEVEL1:
+    if step.type not in V1_STEP_TYPES:
         return []
     if field == "cases":
         return [case.get("when") or "" for case in value or () if not case.get("is_default")]
@@ -263,7 +265,7 @@ def _expressions(step: StepPlan, field: str, value: Any) -> list[str]:
 
 
 def _misread_input(step: StepPlan, source: StepPlan) -> str:
-    if step.type in _GUARDS and (source.type == "http" or source.type not in LEVEL1):
+    if step.type in _GUARDS and (source.type == "http" or source.type not in V1_STEP_TYPES):
         return f"a {step.type} step does nothing when {source.id!r} fails or is slow"
     input_type = str((source.step.data or {}).get("input_type")).upper()
     is_table = source.type == "parse" and input_type in ("CSV", "TSV")

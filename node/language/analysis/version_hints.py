@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from node.language.analysis.version_1_expressions import STRING_LITERAL
 from node.language.definition import ValidationIssue
-from node.language.policies.policy import LEVEL2_FIELDS
-from node.language.steps.registry import LEVEL1
+from node.language.policies.policy import V2_FIELDS
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.step_types import SHAPES
 
 _EXPRESSION_SYNTAX: Final = (
@@ -27,7 +27,7 @@ def needs_version_2(feature: str) -> str:
 
 def is_version_2_type(name: str) -> bool:
     """Return whether the name is a built-in step type that only language version 2 has."""
-    return name in SHAPES and name not in LEVEL1
+    return name in SHAPES and name not in V1_STEP_TYPES
 
 
 def version_2_features(
@@ -54,11 +54,11 @@ def _features(
     if kind not in step_types and is_version_2_type(kind):
         yield "type", f"the step type {kind!r}"
     if isinstance(policy, dict):
-        used = (name for name in LEVEL2_FIELDS if policy.get(name) not in (None, False))
+        used = (name for name in V2_FIELDS if policy.get(name) not in (None, False))
         yield from ((f"policy.{name}", f"the policy {name!r}") for name in used)
-    if kind not in LEVEL1 or kind not in SHAPES or not isinstance(data, dict):
+    if kind not in V1_STEP_TYPES or kind not in SHAPES or not isinstance(data, dict):
         return
-    version_1_fields = {field.name for field in LEVEL1[kind].fields}
+    version_1_fields = {field.name for field in V1_STEP_TYPES[kind].fields}
     for field in SHAPES[kind].fields:
         value, path = data.get(field.name), f"data.{field.name}"
         is_ignored = field.name not in version_1_fields and value is not None

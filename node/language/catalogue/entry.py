@@ -65,12 +65,12 @@ class StepTypeDoc:
     fields: Mapping[str, FieldDoc] = field(default_factory=dict)
     begins: Mapping[str, Any] | None = None
     outside: str = NO_SIDE_EFFECTS
-    level1: Version1Overrides | None = None
+    v1: Version1Overrides | None = None
 
-    def for_version(self, level: int) -> StepTypeDoc:
+    def for_version(self, language_version: int) -> StepTypeDoc:
         """Return the documentation as it applies to a language version."""
-        other = self.level1
-        if level != 1 or other is None:
+        other = self.v1
+        if language_version != 1 or other is None:
             return self
         return replace(
             self,
@@ -79,7 +79,7 @@ class StepTypeDoc:
             fields={**self.fields, **other.fields},
             begins=self.begins if other.begins is None and other.example is None else other.begins,
             outside=other.outside or self.outside,
-            level1=None,
+            v1=None,
         )
 
 

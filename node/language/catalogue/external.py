@@ -72,7 +72,7 @@ SERVICES: Final[Mapping[str, StepTypeDoc]] = {
         begins={"url": "https://"},
         outside="It calls the service. Any method except GET, HEAD and OPTIONS may change data there. "
         "A node that you run with `start` needs `--allow-http`.",
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Sends an HTTP GET request and returns the response.",
             StepExample(
                 {"url": "https://shop.example/orders/7"},
@@ -263,7 +263,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
             "zone": FieldDoc("The time zone of `until`.", example="Asia/Bangkok", rare=True),
         },
         outside=_ONLY_WAITS,
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Waits for a duration, and then continues.",
             fields={
                 "duration": FieldDoc("How long to wait, such as `500ms`, `30s` or `1h30m`.", example="5s")
@@ -334,7 +334,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         outside=_HOLDS_OTHERS,
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Returns its input. In language version 1, it does not enforce a limit.", outside=NO_SIDE_EFFECTS
         ),
     ),
@@ -350,7 +350,7 @@ WAITING: Final[Mapping[str, StepTypeDoc]] = {
             "scope": _LIMIT_SCOPE,
         },
         outside=_HOLDS_OTHERS,
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Returns its input. In language version 1, it does not enforce a rate.", outside=NO_SIDE_EFFECTS
         ),
     ),
@@ -375,7 +375,7 @@ CACHE: Final = StepTypeDoc(
     },
     begins={"cache_op": "get", "cache_key": "key"},
     outside="Its changes to the cache are visible to other executions.",
-    level1=Version1Overrides(
+    v1=Version1Overrides(
         "Stores or retrieves a value by key. In language version 1, the cache is private to one execution, and "
         "`delete` has no effect.",
         fields={

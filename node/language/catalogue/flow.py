@@ -25,7 +25,7 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
             "false_path": UNUSED,
         },
         begins={"condition": "input != null"},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Takes the `true` or the `false` branch, depending on a condition. A condition that cannot be evaluated "
             "is false.",
             begins={"condition": "> 0"},
@@ -50,7 +50,7 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
                 {"is_default": True, "output_path": "default"},
             ]
         },
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Takes the branch of the first case whose condition is true, or else the default case, which is required.",
             begins={
                 "cases": [
@@ -86,7 +86,7 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         begins={},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Counts the elements of an array. In language version 1, it does not run any steps for them.",
             StepExample({}, ([1, 2, 3],), has={"iterations": 3}),
             {
@@ -116,7 +116,7 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         begins={"condition": "index < 3", "max_iterations": 100},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Fails if a condition is true for its input, and otherwise returns the input. In language version 1, it "
             "does not loop.",
             StepExample({"condition": "< 0"}, (3,), has={"final_value": 3, "iterations": 0}),
@@ -150,7 +150,7 @@ FLOW: Final[Mapping[str, StepTypeDoc]] = {
             "max_concurrency": FieldDoc("Has no effect, but is copied to the result.", 10, rare=True),
             "timeout": UNUSED,
         },
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Returns its inputs as one array. In language version 1, steps never run in parallel."
         ),
     ),
@@ -192,7 +192,7 @@ FAILURES: Final[Mapping[str, StepTypeDoc]] = {
         },
         begins={"max_attempts": 3},
         outside="The side effects of the previous step may happen once per attempt.",
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             f"Waits and then fails if its input is {_ERROR_OBJECT}. In language version 1, it does not retry anything.",
             StepExample({"max_attempts": 3}, ("sent",), has={"value": "sent", "success": True}),
             {"max_attempts": FieldDoc("The step waits as long as this number of attempts would.", 3)},
@@ -211,7 +211,7 @@ FAILURES: Final[Mapping[str, StepTypeDoc]] = {
                 choices=("error", "continue"),
             ),
         },
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Compares the `execution_time` field of its input with a limit. In language version 1, it does not stop "
             "any step.",
             fields={"timeout": FieldDoc("The limit.", example="30s")},
@@ -233,7 +233,7 @@ FAILURES: Final[Mapping[str, StepTypeDoc]] = {
             "error_output_path": FieldDoc("The name of the port to take when an error is caught.", rare=True),
         },
         begins={},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             f"Returns a fallback value if its input is {_ERROR_OBJECT}. In language version 1, it does not catch "
             "failed steps.",
             StepExample(

@@ -28,7 +28,7 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"condition": "item.price > 5"}, _GOODS, has={"filtered": [_RICE], "output_count": 1}),
         {"condition": _CONDITION},
         begins=_ANY_ITEM,
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Keeps the elements of an array for which a condition is true. Drops those for which it cannot be "
             "evaluated.",
             begins=_POSITIVE,
@@ -84,7 +84,7 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"condition": "item.price < 5"}, _GOODS, has={"found": _TEA}),
         {"condition": _CONDITION, "expression": _AS_CONDITION, "return_index": UNUSED},
         begins=_ANY_ITEM,
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             fields={"return_index": FieldDoc("Whether to include the element's index in the result.", False)},
             begins=_POSITIVE,
         ),
@@ -128,7 +128,7 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"condition": "item.price > 5"}, _GOODS, has={"passed": [_RICE], "failed": [_TEA]}),
         {"condition": _CONDITION, "expression": _AS_CONDITION},
         begins=_ANY_ITEM,
-        level1=Version1Overrides(begins=_POSITIVE),
+        v1=Version1Overrides(begins=_POSITIVE),
     ),
     "flat_map": StepTypeDoc(
         "Takes an array from each element, and concatenates those arrays.",
@@ -145,7 +145,7 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         begins={},
-        level1=Version1Overrides(fields={"expression": UNUSED}),
+        v1=Version1Overrides(fields={"expression": UNUSED}),
     ),
     "slice": StepTypeDoc(
         "Returns part of an array. Indexes start at 0.",
@@ -177,7 +177,7 @@ LISTS: Final[Mapping[str, StepTypeDoc]] = {
             "step": FieldDoc("The increment between numbers. A negative value counts down.", 1),
         },
         begins={"start": 0, "end": 10, "step": 1},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             fields={"end": FieldDoc("The last number. A range can have at most 9,999 numbers.", 10)}
         ),
     ),

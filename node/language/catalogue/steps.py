@@ -10,8 +10,8 @@ from node.language.catalogue.external import PAGINATOR, SERVICES, WAITING
 from node.language.catalogue.flow import FAILURES, FLOW
 from node.language.catalogue.lists import LISTS
 from node.language.catalogue.values import CONSTANTS, STATE, VALUES
-from node.language.steps.registry import LEVEL1
-from node.language.v2.step_types import LEVEL2, SHAPES
+from node.language.steps.registry import V1_STEP_TYPES
+from node.language.v2.step_types import SHAPES, V2_STEP_TYPES
 
 GROUPS: Final[Mapping[str, Mapping[str, StepTypeDoc]]] = {
     "Services": {**SERVICES, "paginator": PAGINATOR},
@@ -29,14 +29,14 @@ ENTRIES: Final[Mapping[str, StepTypeDoc]] = {
 }
 
 
-def field_doc_of(name: str, field: str, level: int) -> FieldDoc:
+def field_doc_of(name: str, field: str, language_version: int) -> FieldDoc:
     """Return the documentation of a field of a built-in step type."""
-    return ENTRIES[name].for_version(level).fields[field]
+    return ENTRIES[name].for_version(language_version).fields[field]
 
 
-def ports_of(name: str, level: int) -> tuple[str, ...] | None:
+def ports_of(name: str, language_version: int) -> tuple[str, ...] | None:
     """Return a step type's named ports other than `error`, or None if its data defines them."""
-    return SHAPES[name].ports if level == 2 or name in ("condition", "switch") else ()
+    return SHAPES[name].ports if language_version == 2 or name in ("condition", "switch") else ()
 
 
 def describe_builtin_types() -> list[dict[str, Any]]:
@@ -46,8 +46,12 @@ def describe_builtin_types() -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     for group, entries in GROUPS.items():
         for name, entry in entries.items():
-            levels = [level for level, table in ((1, LEVEL1), (2, SHAPES)) if name in table]
-            runs = LEVEL1.get(name) or LEVEL2.get(name)
+            levels = [
+                language_version
+                for language_version, table in ((1, V1_STEP_TYPES), (2, SHAPES))
+                if name in table
+            ]
+            runs = V1_STEP_TYPES.get(name) or V2_STEP_TYPES.get(name)
             newest, oldest = _describe_for_version(name, levels[-1]), _describe_for_version(name, levels[0])
             different = {key: value for key, value in oldest.items() if value != newest[key]}
             found.append(
@@ -65,13 +69,13 @@ def describe_builtin_types() -> list[dict[str, Any]]:
     return found
 
 
-def _describe_for_version(name: str, level: int) -> dict[str, Any]:
-    entry = ENTRIES[name].for_version(level)
+def _describe_for_version(name: str, language_version: int) -> dict[str, Any]:
+    entry = ENTRIES[name].for_version(language_version)
     example = entry.example
     return {
         "does": entry.does,
         "outside": entry.outside,
-        "ports": ports_of(name, level),
+        "ports": ports_of(name, language_version),
         "begins": example.data if entry.begins is None else entry.begins,
         "example": example.data,
         "outcome": {

@@ -33,7 +33,7 @@ VALUES: Final[Mapping[str, StepTypeDoc]] = {
         StepExample({"expression": "input.price * input.count"}, ({"price": 20, "count": 3},), 60),
         {"expression": FieldDoc("The expression, without `{{ }}`.", example="input.price * 1.07")},
         begins={"expression": "input"},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Evaluates an expression on its input. An expression that yields no value is evaluated as a condition.",
             StepExample({"expression": "input * 3"}, (20,), 60),
             begins={"expression": "input"},
@@ -65,7 +65,7 @@ VALUES: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         begins={"input_type": "AUTO"},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Parses a string in CSV, JSON, simple YAML or XML format.",
             fields={
                 "input_type": FieldDoc(
@@ -99,7 +99,7 @@ VALUES: Final[Mapping[str, StepTypeDoc]] = {
             ),
         },
         begins={"output_type": "JSON"},
-        level1=Version1Overrides(
+        v1=Version1Overrides(
             "Converts a value to a CSV or JSON string.",
             fields={
                 "output_type": FieldDoc("The output format.", choices=("JSON", "CSV", "TSV")),

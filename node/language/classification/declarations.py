@@ -72,9 +72,9 @@ def read_classification(
         step_classes,
         item_subjects,
         tuple(reader.paths),
-        () if reader.is_sure else tuple(reader.problems),
-        reader.is_sure or not step_classes,
-        tuple(reader.problems) if reader.is_sure else (),
+        () if reader.has_definite_tags else tuple(reader.problems),
+        reader.has_definite_tags or not step_classes,
+        tuple(reader.problems) if reader.has_definite_tags else (),
         reader.new_syntax_path,
         reader.custom_classes,
     )
@@ -133,7 +133,7 @@ class ClassificationReader:
     def __init__(self) -> None:
         self.problems: list[ValidationIssue] = []
         self.paths: dict[str, None] = {}
-        self.is_sure = False
+        self.has_definite_tags = False
         self.new_syntax_path = ""
         self.custom_classes: dict[str, str] = {}
 
@@ -141,7 +141,7 @@ class ClassificationReader:
         self.problems.append(ValidationIssue(path, message))
 
     def record_definite_tag(self, path: str) -> None:
-        self.is_sure = True
+        self.has_definite_tags = True
         self.paths[path] = None
 
     def record_new_syntax(self, path: str) -> None:
@@ -175,7 +175,7 @@ class ClassificationReader:
         """Parse a `subject` value, and return its valid expressions, which may read only `names`."""
         if given is None:
             return ()
-        self.is_sure |= looks_like_subject(given)
+        self.has_definite_tags |= looks_like_subject(given)
         texts = _listed(given)
         if len(texts) > subject_expressions_max:
             self.add_problem(path, f"has {len(texts)} expressions (limit: {subject_expressions_max})")

@@ -29,7 +29,7 @@ from node.language.classification.reads import ReadAnalyzer, ReadSet, enclosing_
 from node.language.definition import LoadError
 from node.language.messages import WorkflowClassification
 from node.language.mocks.provided_results import TEST_RUN_TYPES
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.plan import ERROR_PORT
 from node.language.v2.step_types import SHAPES, shape_of
 from node.language.v2.steps.lifecycle import RESTART, is_built_in
@@ -101,7 +101,11 @@ def compute_classification(plan: Plan) -> WorkflowClassification | None:
         if propagator.introduced_classes[step.index]
     }
     return WorkflowClassification(
-        declared.subjects, dict(declared.inputs), own, propagator.data_flow().hosts, declared.is_sure
+        declared.subjects,
+        dict(declared.inputs),
+        own,
+        propagator.data_flow().hosts,
+        declared.has_definite_tags,
     )
 
 
@@ -233,7 +237,7 @@ class ClassPropagator:
             self._failures[at] |= self._seen[at] | enclosing_items  # a failure names its item
             if flow.writes_state:
                 state |= self._seen[at]
-            if is_built_in(step.step, RESTART, self._plan.level) and not flow.declassifies:
+            if is_built_in(step.step, RESTART, self._plan.language_version) and not flow.declassifies:
                 self._propagate_to_inputs(step)
             if at not in self._finally:
                 self._outcome |= self._failures[at]
@@ -276,9 +280,9 @@ class ClassPropagator:
         return {source for source, handle in step.sources if is_guard or handle == ERROR_PORT}
 
     def _exit(self, step: StepPlan) -> ClassifiedDataExit | None:
-        data, level = step.step.data or {}, self._plan.level
+        data, language_version = step.step.data or {}, self._plan.language_version
         classes = _sorted(self.classes_of(step, self.flows[step.index].reads))
-        is_built_in = shape_of(step.step) is not None if level > 1 else step.type in LEVEL1
+        is_built_in = shape_of(step.step) is not None if language_version > 1 else step.type in V1_STEP_TYPES
         if not is_built_in and step.type not in TEST_RUN_TYPES:
             return ClassifiedDataExit(step.id, "python", step.type, classes)
         match step.type:
@@ -299,7 +303,7 @@ class ClassPropagator:
                     _literal_or_computed(str(data["workflow_id"]).partition("@")[0]),
                     classes,
                 )
-            case "cache" if level > 1 and data["cache_op"] not in ("get", "delete"):
+            case "cache" if language_version > 1 and data["cache_op"] not in ("get", "delete"):
                 return ClassifiedDataExit(step.id, "cache", "", _sorted(self._seen[step.index]))
         return None
 

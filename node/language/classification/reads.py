@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from node.language.analysis.references import ReferenceFinder, iter_strings
 from node.language.mocks.provided_results import GIVEN, PREFIX, REUSED, TEST_RUN_TYPES
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import CompiledExpression, fields_read_in
 from node.language.v2.expressions.templates import StepData, compile_template
 from node.language.v2.plan import ITEM
@@ -71,7 +71,7 @@ _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 _DATA_ONLY_TYPES: Final = _CONTEXT_TYPES | {
     "number", "text_input", "boolean_input", "date_input", "datetime_input", "http", "range", "counter", GIVEN, REUSED,
 }  # fmt: skip
-_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {
+_DATA_ONLY_TYPES_V2: Final = _DATA_ONLY_TYPES | {
     "expression",
     "set",
     "fail",
@@ -158,7 +158,7 @@ class ReadAnalyzer:
         reads_state, writes_state = self._use_of_state(step)
         given = frozenset([PREFIX + step.id] if step.type in TEST_RUN_TYPES else [])
         edges = self._edges(step) if self._takes_edges(step) else NO_READS
-        is_restart = is_built_in(step.step, RESTART, self._plan.level)
+        is_restart = is_built_in(step.step, RESTART, self._plan.language_version)
         reuses_inputs = is_restart and (step.step.data or {}).get("inputs") is None
         own = ReadSet(
             None if reuses_inputs or step.index == self._plan.code_step else given, state=reads_state
@@ -167,8 +167,8 @@ class ReadAnalyzer:
             merge_reads([own, edges, self.data_reads(step)]),
             self._parts(step)
             if is_restart
-            or is_built_in(step.step, SET_TAGS, self._plan.level)
-            or (self._plan.level > 1 and step.type in _NAME_FIELD)
+            or is_built_in(step.step, SET_TAGS, self._plan.language_version)
+            or (self._plan.language_version > 1 and step.type in _NAME_FIELD)
             else {},
             introduced,
             classification.steps.get(step.id) == (),
@@ -193,7 +193,7 @@ class ReadAnalyzer:
         """Return what all expressions and templates of a step read."""
         data = step.step.data
         if not isinstance(data, StepData):
-            return self._level1_reads(step)
+            return self._v1_reads(step)
         return self.expression_reads(step, data.expressions)
 
     def template_reads(self, step: StepPlan, value: Any) -> ReadSet:
@@ -232,13 +232,13 @@ class ReadAnalyzer:
         is_set = known is None or bool(known if fields is None else known & fields)
         return ReadSet(state=is_set) if root == "variables" else ReadSet(fields, state=is_set)
 
-    def _level1_reads(self, step: StepPlan) -> ReadSet:
+    def _v1_reads(self, step: StepPlan) -> ReadSet:
         """Return what a version 1 step may read.
 
         Its expressions have no grammar, so every possible meaning of a string counts. A variable can also be read by
         its bare name.
         """
-        if step.type not in LEVEL1 or step.type in _DATA_ONLY_TYPES:
+        if step.type not in V1_STEP_TYPES or step.type in _DATA_ONLY_TYPES:
             return NO_READS
         data = {name: value for name, value in (step.step.data or {}).items() if name != "var_name"}
         named = [self._indexes[step_id] for step_id in self._finder.find(replace(step.step, raw=data))]
@@ -259,23 +259,23 @@ class ReadAnalyzer:
     def _edges(self, step: StepPlan) -> ReadSet:
         sources = {source for source, _ in step.sources}
         steps = frozenset(self._indexes[source] for source in sources if source in self._indexes)
-        return ReadSet(steps=steps, item=self._plan.level > 1 and ITEM in sources)
+        return ReadSet(steps=steps, item=self._plan.language_version > 1 and ITEM in sources)
 
     def _takes_edges(self, step: StepPlan) -> bool:
         """Return whether the step uses its inputs even if no expression names them."""
         data = step.step.data or {}
         if step.type in ("cache", "variable"):
             return data.get("cache_op", data.get("var_op")) not in ("get", "delete")
-        if self._plan.level == 1:
+        if self._plan.language_version == 1:
             return step.type not in _DATA_ONLY_TYPES
         if step.type in _INPUT_OVERRIDE_FIELDS:
             return data.get(_INPUT_OVERRIDE_FIELDS[step.type]) is None
-        return step.step.overrides_builtin or step.type not in _DATA_ONLY_TYPES_LEVEL2
+        return step.step.overrides_builtin or step.type not in _DATA_ONLY_TYPES_V2
 
     def _use_of_state(self, step: StepPlan) -> tuple[bool, bool]:
         """Return whether the step's type reads shared state, and whether it writes it."""
         data = step.step.data or {}
-        if step.type == "variable" or (step.type == "cache" and self._plan.level == 1):
+        if step.type == "variable" or (step.type == "cache" and self._plan.language_version == 1):
             operation = data.get("cache_op", data.get("var_op"))
             return operation != "set", operation != "get"
         adds = step.type in ("counter", "accumulator")

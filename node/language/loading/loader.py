@@ -49,7 +49,7 @@ from node.language.packages.step_data import validate_step_arguments
 from node.language.packages.steps import step_types_of
 from node.language.policies.node_labels import effective_labels, find_label_conflicts, placeholder_step_types
 from node.language.policies.policy import (
-    LEVEL2_FIELDS,
+    V2_FIELDS,
     PolicyInvalid,
     WorkflowPolicy,
     code_labels,
@@ -58,8 +58,8 @@ from node.language.policies.policy import (
 )
 from node.language.steps.base import Step, StepType
 from node.language.steps.json_text import error_text
-from node.language.steps.registry import LEVEL1
-from node.language.v2 import loader as level2
+from node.language.steps.registry import V1_STEP_TYPES
+from node.language.v2 import loader as v2
 
 __all__ = ["LoadError", "ValidationIssue", "load", "read_workflow_id"]
 
@@ -93,7 +93,7 @@ def load(
     Raises `LoadError` with the original Go engine's message and every problem found.
     """
     text = _text(payload)
-    step_types = LEVEL1 if registry is None else registry
+    step_types = V1_STEP_TYPES if registry is None else registry
     try:
         loaded = _Loader(text, step_types, exact=_needs_exact_numbers(text)).load(
             packages, for_others=for_others
@@ -242,15 +242,15 @@ def _without_surrogates(value: Any) -> Any:
 def _check_depth(text: str, tree: Any) -> None:
     if text.count("[") + text.count("{") <= depth_max:
         return
-    level: list[Any] = [tree]
+    language_version: list[Any] = [tree]
     for _ in range(depth_max):
-        level = [
+        language_version = [
             child
-            for node in level
+            for node in language_version
             for child in (node.values() if isinstance(node, dict) else node)
             if isinstance(child, dict | list)
         ]
-        if not level:
+        if not language_version:
             return
     raise _too_large(f"{_PREFIX}payload too deeply nested (limit: {depth_max} levels)")
 
@@ -296,10 +296,10 @@ class _Loader:
             self._step_types = {**self._step_types, **step_types_of(package)}
         if TEST_RUN_KEY in tree:
             self._step_types = {**self._step_types, **TEST_RUN_TYPES}
-        level = self._level(tree.get("language"))
-        if level == 2:
-            return self._load_level2(tree, packages)
-        if level is None:
+        language_version = self._level(tree.get("language"))
+        if language_version == 2:
+            return self._load_v2(tree, packages)
+        if language_version is None:
             text = (
                 "must be 1 or 2, written as a number without quotes"
                 if type(tree["language"]) is str
@@ -307,7 +307,7 @@ class _Loader:
             )
             raise self._version_error(tree, packages, ValidationIssue("language", text))
         try:
-            return self._load_level1(tree, labels)
+            return self._load_v1(tree, labels)
         except LoadError as error:
             if error.code == "workflow_too_large":
                 raise
@@ -315,7 +315,7 @@ class _Loader:
                 raise self._version_error(tree, packages, feature) from None
             # The original engine's files have fields that it ignores, so their error text must stay the same.
             field = next(version_2_features(tree, self._step_types), None)
-            if field is not None and not self._level2_problems(tree, packages):
+            if field is not None and not self._v2_problems(tree, packages):
                 error.problems = [field, *error.problems][:problems_max]
             raise
 
@@ -324,21 +324,21 @@ class _Loader:
     ) -> LoadError:
         """Return an error for a wrong or missing `language`, with the problems that remain at version 2."""
         means_version_1 = str(tree.get("language")) in ("1", "1.0")
-        problems = [problem, *([] if means_version_1 else self._level2_problems(tree, packages))]
+        problems = [problem, *([] if means_version_1 else self._v2_problems(tree, packages))]
         return LoadError(f"{problem.path}: {problem.message}", problems[:problems_max])
 
-    def _level2_problems(self, tree: Mapping[str, Any], packages: Packages) -> list[ValidationIssue]:
+    def _v2_problems(self, tree: Mapping[str, Any], packages: Packages) -> list[ValidationIssue]:
         try:
-            self._load_level2(tree, packages)
+            self._load_v2(tree, packages)
         except LoadError as error:
             return error.problems
         return []
 
-    def _load_level2(self, tree: Mapping[str, Any], packages: Packages) -> Definition:
+    def _load_v2(self, tree: Mapping[str, Any], packages: Packages) -> Definition:
         self._check_sizes(tree)
-        return level2.load(self._plain(tree, ""), self._canonical(tree), self._step_types, packages)
+        return v2.load(self._plain(tree, ""), self._canonical(tree), self._step_types, packages)
 
-    def _load_level1(self, tree: Mapping[str, Any], labels: dict[str, str]) -> Definition:
+    def _load_v1(self, tree: Mapping[str, Any], labels: dict[str, str]) -> Definition:
         workflow_id = ""
         steps: list[Step] = []
         edges: list[FlowEdge] = []
@@ -486,7 +486,7 @@ class _Loader:
             try:
                 plain_policy = self._plain(policy, "policy")
                 step_policy = parse_policy(plain_policy)
-                for name in LEVEL2_FIELDS:
+                for name in V2_FIELDS:
                     is_undo = (
                         name.startswith("undo") and name in plain_policy
                     )  # Older releases reject even null.

@@ -14,7 +14,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.shapes import rendered_data_problem
@@ -148,7 +148,7 @@ def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Service
     real = _original_step(step, inputs, state, services)
     waits = _WAITS.get(real.type) if _is_built_in(step) else None
     if waits is not None and not isinstance(step.data, StepData):  # in language version 1, only `delay` waits
-        waits = LEVEL1["delay"].wait, LEVEL1["delay"].run  # type: ignore[assignment]
+        waits = V1_STEP_TYPES["delay"].wait, V1_STEP_TYPES["delay"].run  # type: ignore[assignment]
     if waits is not None:
         waits[0](real, inputs, state, services)  # called only for its validation
     entry, is_retried = _current_entry(step, state)

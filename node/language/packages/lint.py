@@ -76,7 +76,7 @@ def mistyped_fields(plan: Plan) -> Iterator[ValidationIssue]:
             continue
         given, path = definition.fields_of(step)
         known = {"properties": parameters.schema.get("properties", {}), "additionalProperties": True}
-        for each in validate_against_schema(known, given, path, templates=definition.level > 1):
+        for each in validate_against_schema(known, given, path, templates=definition.language_version > 1):
             yield ValidationIssue(each.path, f"according to the type annotations of {name}: {each.message}")
 
 

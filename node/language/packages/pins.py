@@ -20,7 +20,7 @@ from node.language.definition import LoadError, ValidationIssue
 from node.language.loading.go_json import NumberText, fold_key, pairs_of
 from node.language.mocks.provided_results import TEST_RUN_TYPES
 from node.language.packages.descriptions import PackageDescription, has_private_steps, shared_names
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name
 from node.language.versions.fingerprint import parse_definition_json
@@ -43,7 +43,7 @@ BUNDLED_INTEGRATIONS: Final = frozenset(
 _PINNED: Final = re.compile(rb'\{ "packages":\t?\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
-_BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES}) - {CODE}
+_BUILT_IN: Final = frozenset({"", *V1_STEP_TYPES, *SHAPES, *TEST_RUN_TYPES}) - {CODE}
 
 
 def pins_in(definition: bytes) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from node.language.packages.descriptions import (
     WorkflowDescription,
 )
 from node.language.packages.pins import Packages, merges_steps
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import compile_template
 from node.language.v2.step_types import SHAPES
@@ -27,7 +27,9 @@ def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Package
     not a valid template is assumed to be `Code`.
     """
     tree, merges = parse_definition_json(definition), merges_steps(definition)
-    nodes = tree["nodes"] if control.level > 1 else ()  # Version 1 has neither `task` steps nor templates.
+    nodes = (
+        tree["nodes"] if control.language_version > 1 else ()
+    )  # Version 1 has neither `task` steps nor templates.
     data_of = {node["id"]: node.get("data") or {} for node in nodes}
     steps: dict[str, dict[str, StepTypeDescription]] = {pin: {} for pin in control.packages}
     functions: dict[str, dict[str, WorkflowDescription]] = {}
@@ -63,7 +65,7 @@ def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Package
 
 def _steps_of_package(segment: SegmentPlan, control: ControlPlan) -> list[int]:
     """Return a segment's custom steps. A step that overrides a built-in type is the only one, and comes last."""
-    built_in = {*(SHAPES if control.level > 1 else LEVEL1), *TEST_RUN_TYPES} - {"task"}
+    built_in = {*(SHAPES if control.language_version > 1 else V1_STEP_TYPES), *TEST_RUN_TYPES} - {"task"}
     return [each for each in segment.steps if control.step_types[each] not in built_in] or [segment.steps[-1]]
 
 

@@ -24,7 +24,7 @@ def has_mergeable_steps(definition: Definition) -> bool:
     """Return whether a graph workflow has a step of a package that could share a segment with later steps."""
     return (
         len(definition.steps) > 1
-        and not any(is_code_step(step, definition.level) for step in definition.steps)
+        and not any(is_code_step(step, definition.language_version) for step in definition.steps)
         and any(_is_mergeable(definition, step) for step in definition.steps)
     )
 
@@ -57,7 +57,11 @@ class SegmentRules:
         definition = self._definition
         if definition.package_of(step):
             return effect if self._merges and _is_mergeable(definition, step) else "write"
-        return "write" if definition.required_labels and python_name(step, definition.level) else effect
+        return (
+            "write"
+            if definition.required_labels and python_name(step, definition.language_version)
+            else effect
+        )
 
     def allows(self, segment: int, step: Step, effect: str, *, waits: bool) -> bool:
         """Return whether a step with this assumed effect may join a segment, which starts with a wait if `waits`."""
@@ -77,4 +81,6 @@ class SegmentRules:
 
     def _code_of(self, step: Step) -> str:
         definition = self._definition
-        return definition.package_of(step) or (_MODULES if python_name(step, definition.level) else "")
+        return definition.package_of(step) or (
+            _MODULES if python_name(step, definition.language_version) else ""
+        )

@@ -28,7 +28,9 @@ _TEMPLATE: Final = re.compile(
 _FOREIGN_TEMPLATE_TAG: Final = re.compile(r"\{\{\s+(?:end|else)\s+\}\}")
 
 
-def validate_step_arguments(step_type: StepType, given: Any, path: str, level: int) -> list[ValidationIssue]:
+def validate_step_arguments(
+    step_type: StepType, given: Any, path: str, language_version: int
+) -> list[ValidationIssue]:
     """Return the problems that make a step invalid.
 
     For a step from `--load`, `lint.py` reports misspelled or mistyped fields instead.
@@ -55,7 +57,10 @@ def validate_step_arguments(step_type: StepType, given: Any, path: str, level: i
         found.append(ValidationIssue(f"{path}.connection", text))
     if step_type.package:
         found += validate_against_schema(
-            parameters.schema, without_editor_fields(parameters.schema, given), path, templates=level > 1
+            parameters.schema,
+            without_editor_fields(parameters.schema, given),
+            path,
+            templates=language_version > 1,
         )
     return found
 

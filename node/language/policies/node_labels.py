@@ -19,9 +19,9 @@ from node.language.policies.placement import PREFERRED
 from node.language.policies.policy import PolicyInvalid, code_labels, parse_labels, parse_placement
 from node.language.policies.regions import REGION
 from node.language.steps.base import Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.shapes import validate_step_data
-from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES, V2_STEP_TYPES
 from node.language.v2.steps.code import function_type_name, is_code_step
 from node.language.v2.steps.lifecycle import RACE, RESTART
 
@@ -82,15 +82,19 @@ def with_labels(segments: tuple[SegmentPlan, ...], labels: Mapping[str, str]) ->
     )
 
 
-def python_name(step: Step, level: int) -> str:
+def python_name(step: Step, language_version: int) -> str:
     """Return the name of the function that a step runs, or "" for a built-in step."""
-    if level == 2 and step.type == "task":
+    if language_version == 2 and step.type == "task":
         return str((step.data or {}).get("step"))
     if step.overrides_builtin:
         return step.type
-    if is_code_step(step, level):
+    if is_code_step(step, language_version):
         return function_type_name(step.data)
-    return "" if step.type in (SHAPES if level == 2 else LEVEL1) or step.type in TEST_RUN_TYPES else step.type
+    return (
+        ""
+        if step.type in (SHAPES if language_version == 2 else V1_STEP_TYPES) or step.type in TEST_RUN_TYPES
+        else step.type
+    )
 
 
 def placeholder_step_types(tree: Mapping[str, Any], own: Container[str] = ()) -> dict[str, StepType]:
@@ -105,11 +109,14 @@ def placeholder_step_types(tree: Mapping[str, Any], own: Container[str] = ()) ->
             name = node["data"].get("step")
         if type(name) is not str or not name:
             continue
-        if (name not in SHAPES and name not in LEVEL2) or (
+        if (name not in SHAPES and name not in V2_STEP_TYPES) or (
             name in OVERRIDABLE_TYPES and (name in own or not _is_built_in(tree, node))
         ):
             names.add(name)
-    return {**{name: placeholder_step_type(name, "read") for name in names - TEST_RUN_TYPES.keys()}, **LEVEL1}
+    return {
+        **{name: placeholder_step_type(name, "read") for name in names - TEST_RUN_TYPES.keys()},
+        **V1_STEP_TYPES,
+    }
 
 
 def _is_built_in(tree: Mapping[str, Any], node: Mapping[str, Any]) -> bool:

@@ -39,7 +39,7 @@ key_chars_max: Final = 1000
 batch_size_max: Final = 10_000
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """The flow control fields. They need language version 2, because their keys are version 2 expressions."""
-LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt")
+V2_FIELDS: Final = (*FLOW_FIELDS, "hedge", "undo", "undo_if_in_doubt")
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 """The names that every key can read. A key in a loop body can also read `item`."""
 

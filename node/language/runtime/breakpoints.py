@@ -134,7 +134,7 @@ class BreakpointEvaluator:
 
     def _sources(self, step: StepPlan, results: Mapping[str, Value]) -> list[str]:
         """Return the IDs of the steps whose results are this step's inputs, in order."""
-        if self._plan.level == 1:
+        if self._plan.language_version == 1:
             return [source for source, _ in step.sources if source in results]
         return [edge[0] for edge in step.sources if step.inputs_of((edge,), results)]
 

@@ -264,7 +264,7 @@ class _LocalRun:
         self.plan = plan
         self.state = RunState(execution_id)
         self.error: StepError | None = None
-        self._limit_ns = services.settings.max_execution_time_ns if plan.level == 1 else 0
+        self._limit_ns = services.settings.max_execution_time_ns if plan.language_version == 1 else 0
         self._started_ns = perf_counter_ns()
         try:
             self.state.inputs = bind_inputs(plan.definition, inputs)
@@ -387,7 +387,7 @@ class _SegmentRun:
             state.results[steps[index].id] = codec.decode(encoded)
         is_test_run = GIVEN in plan.definition.step_types
         if (
-            (task.state is None or plan.level == 2 or is_test_run or task.has_new_inputs)
+            (task.state is None or plan.language_version == 2 or is_test_run or task.has_new_inputs)
             and (task.context is not None or plan.definition.inputs)
             and (plan.code_step is None or is_inspected or is_test_run or _reads_inputs(plan, task))
         ):
@@ -452,7 +452,7 @@ class _SegmentRun:
         """Return the inputs with their declared defaults, which a coordinator that starts a child does not know."""
         try:
             if not self.plan.definition.inputs:
-                return convert_for_language_version(self.plan.level, dict(given or {}))
+                return convert_for_language_version(self.plan.language_version, dict(given or {}))
             return bind_inputs(self.plan.definition, given, is_stored=True)
         except LoadError as error:
             raise _WalkAborted(StepError(error.code, error.text, None, retryable=False)) from error

@@ -1,6 +1,7 @@
 """The registry of step types for language version 1.
 
-`LEVEL1` collects the types, whose fields are defined next to their functions. It includes `paginator`, which loads but
+`V1_STEP_TYPES` collects the types, whose fields are defined next to their functions. It includes `paginator`,
+which loads but
 has no executor.
 """
 
@@ -64,7 +65,7 @@ def _build_registry(*families: Sequence[StepType]) -> Mapping[str, StepType]:
     return MappingProxyType(table)
 
 
-LEVEL1: Final[Mapping[str, StepType]] = _build_registry(
+V1_STEP_TYPES: Final[Mapping[str, StepType]] = _build_registry(
     inputs_outputs.STEP_TYPES,
     operations.STEP_TYPES,
     data.STEP_TYPES,

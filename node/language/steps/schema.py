@@ -19,7 +19,7 @@ def run_schema_validator(step: Step, inputs: Sequence[Value], state: RunState, s
     return validate_step_input(step, inputs, 1)
 
 
-def run_schema_validator_level2(
+def run_schema_validator_v2(
     step: Step, inputs: Sequence[Value], state: RunState, services: Services
 ) -> Value:
     """Validate like `run_schema_validator`, with the date formats of language version 2."""

@@ -139,7 +139,7 @@ _CHECKS: Mapping[str, Callable[[str], bool]] = {
 }
 
 
-_CHECKS_LEVEL2: Mapping[str, Callable[[str], bool]] = {
+_CHECKS_V2: Mapping[str, Callable[[str], bool]] = {
     **_CHECKS,
     "time": lambda text: _is_time(text) or is_date_time(f"2016-12-31T{text}"),
     "date-time": lambda text: _is_date_time(text) or is_date_time(text),
@@ -158,4 +158,4 @@ def _for_text(check: Callable[[str], bool]) -> Callable[[object], bool]:
 
 
 FORMATS: Final = _format_checker(_CHECKS)
-FORMATS_LEVEL2: Final = _format_checker(_CHECKS_LEVEL2)
+FORMATS_V2: Final = _format_checker(_CHECKS_V2)

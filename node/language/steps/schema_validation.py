@@ -26,15 +26,15 @@ from node.language.steps.schema_compiler import (
     compile_schema,
     to_fraction,
 )
-from node.language.steps.schema_formats import FORMATS, FORMATS_LEVEL2
+from node.language.steps.schema_formats import FORMATS, FORMATS_V2
 from node.language.values import JsonNumber, MapSlice, Value, json_form, text_form
 
 depth_max: Final = 100  # schema nesting during validation; stops endless self-references
 
 
-def validate_step_input(step: Step, inputs: Sequence[Value], level: int) -> Value:
+def validate_step_input(step: Step, inputs: Sequence[Value], language_version: int) -> Value:
     """Validate the first input, and return the step's result. `level` (language version) selects the date formats."""
-    formats = FORMATS if level == 1 else FORMATS_LEVEL2
+    formats = FORMATS if language_version == 1 else FORMATS_V2
     assert step.data is not None
     if not inputs or inputs[0] is None:
         raise StepFailed("no input provided for validation")

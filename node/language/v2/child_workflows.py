@@ -46,4 +46,6 @@ def check_child_names(definition: Definition) -> Iterator[ValidationIssue]:
 
 
 def _sub_workflow_steps(definition: Definition) -> list[Step]:
-    return [step for step in definition.steps if step.type == "sub_workflow" and definition.level > 1]
+    return [
+        step for step in definition.steps if step.type == "sub_workflow" and definition.language_version > 1
+    ]

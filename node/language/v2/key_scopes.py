@@ -24,7 +24,9 @@ def key_scope_of(data: Mapping[str, Any]) -> str | None:
 
 def key_scopes_of(definition: Definition) -> dict[str, str]:
     """Return the `key_scope_of` each step that has one, by step ID."""
-    steps = [step for step in definition.steps if step.type in KEYED_STEP_TYPES and definition.level > 1]
+    steps = [
+        step for step in definition.steps if step.type in KEYED_STEP_TYPES and definition.language_version > 1
+    ]
     return {step.id: scope for step in steps if (scope := key_scope_of(step.raw or {})) is not None}
 
 

@@ -30,7 +30,7 @@ from node.language.policies.policy import (
     parse_workflow_policy,
 )
 from node.language.steps.base import Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.scope import ExpressionError
 from node.language.v2.expressions.templates import (
@@ -43,7 +43,7 @@ from node.language.v2.expressions.templates import (
 from node.language.v2.facts import validate_facts
 from node.language.v2.ports import named_ports
 from node.language.v2.shapes import StepShape, has_template, validate_step_data
-from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES, exposed_secrets
+from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES, V2_STEP_TYPES, exposed_secrets
 from node.language.v2.steps.code import CODE, FUNCTION_PREFIX, function_type_name, with_exact_calls
 from node.language.v2.steps.json_templates import compile_json_template
 from node.language.v2.steps.markup_templates import (
@@ -81,7 +81,7 @@ def load(
 
     Raises `LoadError` with every problem. Suggestions for an unknown type also come from `packages`.
     """
-    own = {name: step_type for name, step_type in step_types.items() if name not in LEVEL1}
+    own = {name: step_type for name, step_type in step_types.items() if name not in V1_STEP_TYPES}
     loader = _Loader(own, packages)
     definition = loader.load(tree, canonical)
     if loader.problems:
@@ -105,7 +105,7 @@ class _Loader:
     def __init__(self, own: Mapping[str, StepType], packages: Packages) -> None:
         self.packages = packages
         self.custom_types = own
-        self.types = {**LEVEL2, **own}
+        self.types = {**V2_STEP_TYPES, **own}
         self.names = sorted({*SHAPES, *(name for name in own if not name.startswith(FUNCTION_PREFIX))})
         self.problems: list[ValidationIssue] = []
 

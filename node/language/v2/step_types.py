@@ -1,4 +1,4 @@
-"""The registry of version 2 step types: their implementations (`LEVEL2`) and data fields (`SHAPES`).
+"""The registry of version 2 step types: their implementations (`V2_STEP_TYPES`) and data fields (`SHAPES`).
 
 A type that means the same as in version 1 runs the version 1 function on plain values (`_adapt_level1_type`). The
 user-facing descriptions are in node/language/catalogue/.
@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from node.language.policies.policy import attempts_max, seconds_max
 from node.language.steps.base import Field, RunState, Services, Step, StepFailed, StepType, Suspend
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import CompiledExpression
 from node.language.v2.expressions.operators import to_plain_value
 from node.language.v2.expressions.scope import ExpressionError, secrets_of, tolerating_mistakes
@@ -43,7 +43,7 @@ _ARRAY_STEPS = frozenset({"slice", "chunk", "reverse", "sample", "compact", "tra
 """Version 1 step types whose first input is an array."""
 
 # fmt: off
-_SAME_AS_LEVEL1 = (
+_SAME_AS_V1 = (
     "number", "text_input", "boolean_input", "date_input", "datetime_input", "visualization", "renderer", "operation",
     "text_operation", "extract", "transform", "slice", "chunk", "reverse", "zip", "sample", "range",
     "compact", "transpose", "variable", "accumulator", "counter", "context_variable", "context_constant", "parallel",
@@ -56,7 +56,7 @@ _EXACT_VALUE_TYPES = frozenset(
 )
 """Step types that use their data values unconverted, including big integers and bytes."""
 
-_KIND_OF_LEVEL1: Final[Mapping[str, str]] = {
+_KIND_OF_V1: Final[Mapping[str, str]] = {
     "string": "text",
     "number": "number",
     "integer": "integer",
@@ -71,16 +71,16 @@ _KIND_OF_LEVEL1: Final[Mapping[str, str]] = {
 }
 
 
-_NULL_OF_LEVEL1: Final = dict.fromkeys(("context_value", "fill_missing"), "treated as an ordinary value")
+_NULL_OF_V1: Final = dict.fromkeys(("context_value", "fill_missing"), "treated as an ordinary value")
 
 
-def _adapt_level1_type(step_type: StepType) -> StepType:
+def _adapt_v1_type(step_type: StepType) -> StepType:
     """Adapt a version 1 step type so that it returns plain values, and fails instead of returning an error object."""
     run = VARIANTS.get(step_type.name, step_type.run)
     fields, takes_array = step_type.fields, step_type.name in _ARRAY_STEPS
 
     def run_plain(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-        prepared = Step(step.id, step.type, _level1_data(step, fields), step.raw, step.policy, step.index)
+        prepared = Step(step.id, step.type, _v1_data(step, fields), step.raw, step.policy, step.index)
         values: Sequence[Value] = [array_of(step, inputs)] if takes_array else inputs
         try:
             result = to_plain_value(run(prepared, values, state, services))
@@ -95,7 +95,7 @@ def _adapt_level1_type(step_type: StepType) -> StepType:
     return StepType(step_type.name, (), step_type.effect, run_plain, step_type.data_name, needs_data=False)
 
 
-def _level1_data(step: Step, fields: Sequence[Field]) -> dict[str, Any]:
+def _v1_data(step: Step, fields: Sequence[Field]) -> dict[str, Any]:
     data = step.data or {}
     prepared: dict[str, Any] = {}
     for field in fields:
@@ -108,9 +108,9 @@ def _level1_data(step: Step, fields: Sequence[Field]) -> dict[str, Any]:
     return prepared
 
 
-def _shape_of_level1(step_type: StepType, *added: F, **more: Any) -> StepShape:
+def _shape_of_v1(step_type: StepType, *added: F, **more: Any) -> StepShape:
     fields = tuple(
-        F(field.name, _KIND_OF_LEVEL1[field.kind], field.required, null=_NULL_OF_LEVEL1.get(field.name, ""))
+        F(field.name, _KIND_OF_V1[field.kind], field.required, null=_NULL_OF_V1.get(field.name, ""))
         for field in step_type.fields
     )
     return StepShape(fields + added, **more)
@@ -341,13 +341,13 @@ SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
                 F("guard_formulas", "boolean"),
             )
         ),
-        **{name: _shape_of_level1(LEVEL1[name]) for name in _SAME_AS_LEVEL1},
+        **{name: _shape_of_v1(V1_STEP_TYPES[name]) for name in _SAME_AS_V1},
         **{
-            name: _shape_of_level1(LEVEL1[name], one_of=("context_values", "context_name"))
+            name: _shape_of_v1(V1_STEP_TYPES[name], one_of=("context_values", "context_name"))
             for name in ("context_variable", "context_constant")
         },
         **{
-            name: _shape_of_level1(LEVEL1[name], F("shared", "boolean", fixed=True))
+            name: _shape_of_v1(V1_STEP_TYPES[name], F("shared", "boolean", fixed=True))
             for name in ("accumulator", "counter")
         },
     }
@@ -500,8 +500,8 @@ _NATIVE_TYPES: Final = (
     StepType("log", (), "pure", control.run_log),
 )
 
-LEVEL2: Final[Mapping[str, StepType]] = MappingProxyType(
+V2_STEP_TYPES: Final[Mapping[str, StepType]] = MappingProxyType(
     {step_type.name: with_templates(step_type, SHAPES[step_type.name]) for step_type in _NATIVE_TYPES}
-    | {name: with_templates(_adapt_level1_type(LEVEL1[name]), SHAPES[name]) for name in _SAME_AS_LEVEL1}
+    | {name: with_templates(_adapt_v1_type(V1_STEP_TYPES[name]), SHAPES[name]) for name in _SAME_AS_V1}
 )
 """The built-in step types, except `task` and `code`, whose data names their function (planner/step_graph.py)."""

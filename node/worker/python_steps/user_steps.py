@@ -32,8 +32,8 @@ from node.language.messages import Task, try_number_of
 from node.language.packages.schema_validation import always_valid_types, validate_against_schema
 from node.language.packages.step_data import code_fields
 from node.language.steps.base import ArgumentCheck, RunState, Services, Step, StepParameters, StepType
-from node.language.steps.registry import LEVEL1
-from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.steps.registry import V1_STEP_TYPES
+from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES, V2_STEP_TYPES
 from node.language.values import (
     INTEGER_DIGITS_MAX,
     INTEGER_EXACT_MAX,
@@ -77,7 +77,7 @@ TRACEBACK_LINES_MAX: Final = 40
 _MESSAGE_CHARS_MAX: Final = 16_384
 
 
-BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES}) - OVERRIDABLE_TYPES
+BUILTIN_NAMES: Final = frozenset({*V1_STEP_TYPES, *V2_STEP_TYPES, *SHAPES}) - OVERRIDABLE_TYPES
 """The reserved names: the step types of both language versions, except those that users may override."""
 
 

@@ -24,7 +24,7 @@ from node.language.policies.policy import item_keys_in
 from node.language.runtime.executor import initial_task_state, run_segment, run_segment_now
 from node.language.runtime.signed_links import SignedLinkFactory
 from node.language.steps.base import Services, Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.link_targets import LinkedApprovals
 from node.language.v2.steps.analytics import is_analytics_step
@@ -86,7 +86,7 @@ class SegmentExecutor:
         self._step_types_of = step_types_of
         self.services = services
         self._payloads = payloads
-        self._step_types = {**LEVEL1, **services.step_types}
+        self._step_types = {**V1_STEP_TYPES, **services.step_types}
         self._preloaded: deque[tuple[ToPlan, LoadedPlan]] = deque(maxlen=_PRELOADED_MAX)
 
     def preload(self, plan: ToPlan) -> None:
@@ -114,7 +114,7 @@ class SegmentExecutor:
             raise DefinitionInvalid(error.text) from error
         async_segments = plan.async_segments
         needs_modules = bool(self.services.step_types) and any(
-            self._is_python(each.step) and python_name(each.step, plan.level) not in package_of
+            self._is_python(each.step) and python_name(each.step, plan.language_version) not in package_of
             for each in plan.steps
         )
         kinds, synchronous = [], set()
@@ -125,7 +125,7 @@ class SegmentExecutor:
             named = [(index, plan.steps[index]) for index in segment.steps[-NAMES_MAX:]]
             needs, deployed = None, set()
             for step in steps if package_of else ():
-                if (name := python_name(step, plan.level)) in package_of:
+                if (name := python_name(step, plan.language_version)) in package_of:
                     package = package_of[name]
                     connection = plan.definition.connection_of(step)
                     needs = package.pin, connection, package.runnable[name].connection
@@ -141,7 +141,7 @@ class SegmentExecutor:
                     last.id,
                     last.type,
                     len(segment.steps),
-                    plan.level,
+                    plan.language_version,
                     secrets,
                     segment.body,
                     segment.scope,
@@ -154,9 +154,11 @@ class SegmentExecutor:
                     existing_connection=existing,
                     secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
                     package=needs,
-                    analytics_steps=tuple([step.id for step in steps if is_analytics_step(step, plan.level)]),
+                    analytics_steps=tuple(
+                        [step.id for step in steps if is_analytics_step(step, plan.language_version)]
+                    ),
                     needs_modules=needs_modules,
-                    is_turn=is_code_step(last.step, plan.level) and segment.body is not None,
+                    is_turn=is_code_step(last.step, plan.language_version) and segment.body is not None,
                 )
             )
         has_links = any(kind.has_links for kind in kinds)
@@ -242,7 +244,9 @@ class SegmentExecutor:
             if access.has_secrets or access.is_encrypted or result.error is not None:
                 segment = loaded.plan.segments[task.segment]
                 last = loaded.plan.steps[segment.steps[-1]]
-                restart = last.index if is_built_in(last.step, RESTART, loaded.plan.level) else None
+                restart = (
+                    last.index if is_built_in(last.step, RESTART, loaded.plan.language_version) else None
+                )
                 fail = partial(failed_by_redaction, result, loaded.plan, task)
                 result = access.protect_result(result, segment.policy, restart, fail)
             return result if self._payloads is None else self._payloads.offload(result, access.tenant)

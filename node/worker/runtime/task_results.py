@@ -86,7 +86,7 @@ def too_large_result(attempt: RunningAttempt, result: SegmentResult, size: int, 
             f"the loop has {count} items, which take {size} bytes (limit: {limit}), so only about "
             f"{count * limit // size} of them fit; split them across sub_workflow steps"
         )
-    text = format_step_message(attempt.kind.level, step_id, message)
+    text = format_step_message(attempt.kind.language_version, step_id, message)
     error = StepError("output_too_large", text, step_id, retryable=False)
     classified = result.marked and msgspec.structs.replace(result.marked, items=[], successor=None)
     return msgspec.structs.replace(error_result(error), usage=result.usage, marked=classified)

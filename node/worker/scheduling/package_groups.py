@@ -203,7 +203,7 @@ class PackageGroups:
         assert dispatch.profile is not None
         kind = dispatch.profile.kind
         retryable = error.retryable if isinstance(error, HostFailed) else is_retryable_broker_error(error)
-        message = format_step_message(kind.level, kind.step_id, error.message)
+        message = format_step_message(kind.language_version, kind.step_id, error.message)
         self._finish(dispatch, dispatch.failed(StepError(error.code, message, kind.step_id, retryable)))
 
 

@@ -17,7 +17,7 @@ from node.language.versions.three_way_merge import merge_definitions
 from node.values.encryption import DataKey, TenantKeys
 from node.values.references import PayloadReference, fields_of, object_of
 from tests.support.rigs.classification_rig import step
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 
 NODES = [
@@ -44,7 +44,7 @@ def reader_of(payload):
 
 
 async def record_of(payload, **inputs):
-    async with level2() as node:
+    async with v2() as node:
         view = await node.start(payload, inputs)
         x = node.engine.state.executions.get(view.id)
         await node.end(view.id)
@@ -189,7 +189,7 @@ def test_facts_without_effect_are_refused_and_define_no_facts_in_a_stored_versio
 
 async def test_invalid_facts_are_rejected_on_submission_but_a_stored_version_still_runs(monkeypatch):
     payload = workflow({"key": "secrets.KEY", "twice": "node.double"})
-    async with level2() as node:
+    async with v2() as node:
         with pytest.raises(RequestInvalid, match=r"facts\.key"):
             await node.start(payload)
         with pytest.raises(RequestInvalid, match=r"facts\.key"):

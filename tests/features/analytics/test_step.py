@@ -32,7 +32,7 @@ from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.cluster_process import running_cluster
 from tests.support.nodes.node_process import node, run_cli
 from tests.support.rigs.classification_rig import options, person, register, run, step
-from tests.support.rigs.language_v2_rig import level2, output
+from tests.support.rigs.language_v2_rig import output, v2
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 
@@ -242,11 +242,11 @@ def test_an_invalid_step_is_rejected_by_validation(data, problem):
 
 
 async def test_the_step_needs_feature_level_13_and_does_not_replace_a_custom_type_of_its_name():
-    async with level2(level=12) as old:
+    async with v2(level=12) as old:
         with pytest.raises((Conflict, Unavailable), match=r"`analytics`.*level 13"):
             await old.start(query_workflow(sql="SELECT 1"))
     own = StepType("analytics", (), "write", lambda step, *_: dict(step.data), needs_data=False)
-    async with level2(level=12, step_types={"analytics": own}) as old:
+    async with v2(level=12, step_types={"analytics": own}) as old:
         view = await old.run(query_workflow(event="paid", sql="{{ inputs.a }}"), {"a": 1})
     assert output(view) == {"event": "paid", "sql": 1}
     assert "analytics" not in BUILTIN_NAMES

@@ -17,7 +17,7 @@ from node.errors import Conflict, Unavailable
 from node.features.access.tokens.leader import AccessRegistry
 from node.language.policies.resources import GIB
 from tests.support.nodes.embedded_node import EmbeddedNode, embedded_node, run_cli
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 from thaiyyal.models import ExecutionFailed
@@ -143,7 +143,7 @@ def test_the_command_sets_shows_and_removes_quotas(node: EmbeddedNode) -> None:
 
 
 async def test_below_feature_level_14_only_the_earlier_limits_are_set() -> None:
-    async with level2(level=13) as it:
+    async with v2(level=13) as it:
         admitting = AccessRegistry(it.engine)
         for quota, keep in ((Quota(share=2.0), ()), (Quota(), QUOTA_ADMISSION_FIELDS)):
             with pytest.raises((Conflict, Unavailable), check=transcribed(14)):

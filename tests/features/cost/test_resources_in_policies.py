@@ -22,7 +22,7 @@ from node.language.policies.resources import GIB, MIB
 from node.language.policies.schema import policy_schema
 from node.schema.feature_levels import LEVEL_0_24
 from tests.support.findings import findings_of
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.support.samples.package_descriptions import acme, querying
 from tests.transcripts import Transcribed, transcribed
 
@@ -179,7 +179,7 @@ def test_resources_of_a_package_step_need_the_upgrade(level: int) -> None:
 @pytest.mark.parametrize("level", [1, 2])
 async def test_below_feature_level_14_it_is_neither_started_nor_registered(level: int) -> None:
     flow = chain(with_resources({}), level=level)
-    async with level2(level=13) as it:
+    async with v2(level=13) as it:
         for attempt in (it.start(flow), it.register("sized", flow)):
             with pytest.raises((Conflict, Unavailable), check=transcribed("14")):
                 await attempt

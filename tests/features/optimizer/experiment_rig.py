@@ -68,7 +68,7 @@ class ExperimentRig:
     """A node with version 1 of the workflow `order` live. `art` is the client of an author."""
 
     def __init__(self, node, art, tables):
-        self.node, self.art, self.tables, self.leader = node, art, tables, node.level2.engine
+        self.node, self.art, self.tables, self.leader = node, art, tables, node.v2.engine
         self.calls, self.has_processor = art.optimizing, True
         tables.clock = self.leader.cluster_clock
         self.office = OptimizerManager(self.leader, tables, self._has_room)

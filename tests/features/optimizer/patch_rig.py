@@ -9,9 +9,9 @@ import json
 from node.coordinator.compiler import language_compiler
 from node.features.optimizer.patches import apply_edits
 from node.language.steps.base import HttpResponse
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.python_steps.user_steps import current_attempt, load_step_types
-from tests.support.rigs.language_v2_rig import level2, output
+from tests.support.rigs.language_v2_rig import output, v2
 
 STEPS = "tests.features.optimizer.shaped_steps"
 TYPES = {name: each for name, each in load_step_types([STEPS]).items() if name in ("price_of", "rate_of")}
@@ -19,13 +19,13 @@ TYPES = {name: each for name, each in load_step_types([STEPS]).items() if name i
 
 def stored(payload):
     """Return the fields that the leader adds to an analytics query."""
-    compiled = language_compiler({**LEVEL1, **TYPES})(payload)
+    compiled = language_compiler({**V1_STEP_TYPES, **TYPES})(payload)
     return {"control": compiled.control, "takes": dict(compiled.takes)}
 
 
 def mistakes_in(payload):
     """Return the reasons why registration would refuse the definition."""
-    return language_compiler({**LEVEL1, **TYPES})(payload).mistakes
+    return language_compiler({**V1_STEP_TYPES, **TYPES})(payload).mistakes
 
 
 def get(id, path="", policy=None, **data):
@@ -97,7 +97,7 @@ class Runs:
 async def runs(**more):
     shop, token = Shop(), current_attempt.set(_Attempt())
     try:
-        async with level2(http=shop, step_types=TYPES, **more) as engine:
+        async with v2(http=shop, step_types=TYPES, **more) as engine:
             yield Runs(engine, shop)
     finally:
         current_attempt.reset(token)

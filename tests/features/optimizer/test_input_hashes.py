@@ -19,20 +19,20 @@ from node.language.messages import Usage
 from node.language.plan import compile_plan
 from node.language.runtime.input_digest import compute_input_digest
 from node.language.steps.base import HttpResponse, RunState, Services
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.features.analytics.node_helpers import rows, wait_fresh
 from tests.features.analytics.store.ingester_rig import voter
 from tests.features.optimizer.patch_rig import STEPS, TYPES, formula, get
 from tests.features.optimizer.rig import flow, step
 from tests.process.privacy.test_encryption import found_in_files
 from tests.support.nodes.embedded_node import embedded_node, run_cli
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.unit.coordinator.plans import done
 from tests.unit.coordinator.storage.test_history_copy import PLAN
 
 
-def digest(asking, *, brought=1.0, secret="one", id="x", **inputs):
-    plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**LEVEL1, **TYPES}))
+def digest(asking, *, inherited=1.0, secret="one", id="x", **inputs):
+    plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**V1_STEP_TYPES, **TYPES}))
     state = RunState(id)
     state.inputs, state.results["before"] = inputs, brought
     return compute_input_digest(plan, plan.steps[-1], state, Services(secrets={"KEY": secret}))
@@ -41,14 +41,16 @@ def digest(asking, *, brought=1.0, secret="one", id="x", **inputs):
 def test_the_digest_of_a_request_depends_only_on_what_is_sent():
     quote = get("quote", "{{ inputs.sku }}", headers={"x-for": "{{ inputs.by }}", "key": "{{ secrets.KEY }}"})
     same = digest(quote, sku="a", by="ann")
-    assert same == digest(quote, sku="a", by="ann", other=1.0, brought=2.0, id="y", secret="two")
+    assert same == digest(quote, sku="a", by="ann", other=1.0, inherited=2.0, id="y", secret="two")
     assert len({same, digest(quote, sku="b", by="ann"), digest(quote, sku="a", by="bob"), ""}) == 4
     assert digest(quote, sku="a") == ""
 
 
 def test_the_digest_of_a_function_includes_its_edge_input_only_if_it_takes_it():
-    assert digest(step("a", "price_of"), brought=1.0) != digest(step("a", "price_of"), brought="1")
-    assert digest(step("a", "rate_of", of=1), brought=1.0) == digest(step("a", "rate_of", of=1), brought=2.0)
+    assert digest(step("a", "price_of"), inherited=1.0) != digest(step("a", "price_of"), inherited="1")
+    assert digest(step("a", "rate_of", of=1), inherited=1.0) == digest(
+        step("a", "rate_of", of=1), inherited=2.0
+    )
     assert digest(formula("a", "inputs.n", {"effect": "read"}), n=1.0) == ""
 
 
@@ -58,7 +60,7 @@ async def recorded(method, *, level=18, workflow_id="order", secret=b"k"):
     async def service(_):
         return HttpResponse(200, {}, b"")
 
-    async with level2(http=service, level=level) as cluster:
+    async with v2(http=service, level=level) as cluster:
         cluster.engine.leader.reports.input_hashes.secret = lambda: secret
         finish = cluster.workers.finish
         cluster.workers.finish = lambda task, result: finish(

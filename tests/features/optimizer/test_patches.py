@@ -18,7 +18,7 @@ from node.features.optimizer.rules.rule import sql_literal
 from node.features.optimizer.suggestion import AddEdge, AddStep, DropEdge, DropStep, PredictedImprovement
 from node.language.packages.descriptions import PackageDescription, StepTypeDescription
 from node.language.policies.node_labels import placeholder_step_type
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.features.optimizer.rig import SINCE, UNTIL, History, flow, step
 from tests.transcripts import transcribed
 
@@ -80,7 +80,7 @@ def test_an_edit_that_does_not_fit_is_refused(payload, edit):
 
 def test_the_stored_plan_provides_the_effects_of_python_and_package_steps():
     registry = {
-        **LEVEL1,
+        **V1_STEP_TYPES,
         **{effect: placeholder_step_type(effect, effect) for effect in ("pure", "read", "write")},
     }
     package = PackageDescription(

@@ -40,7 +40,7 @@ class Response(NamedTuple):
     body: Any
 
     @property
-    def is_near(self) -> bool:
+    def allows_local_read(self) -> bool:
         return "X-Applied-Index" in self.headers and "X-Age-Seconds" in self.headers
 
 
@@ -98,20 +98,20 @@ def test_reads_are_served_in_their_region_and_see_its_latest_writes(world: World
                 < 300
             )
             shown = world.ask(node, f"GET /v1/workflows/w{node.host}")
-            assert (shown.body["version"], shown.is_near) == (version, True)
+            assert (shown.body["version"], shown.allows_local_read) == (version, True)
         id = world.ask(node, "POST /v1/executions", {"workflow": WAITS}).body["id"]
         listed = world.ask(node, "GET /v1/executions")
-        assert (listed.body["executions"][0]["id"], listed.is_near) == (id, True)
+        assert (listed.body["executions"][0]["id"], listed.allows_local_read) == (id, True)
         world.ask(node, f"POST /v1/executions/{id}/cancel", {})
         found = world.ask(node, f"GET /v1/executions/{id}")
-        assert (found.body["status"][:6], found.is_near) == ("cancel", True)
+        assert (found.body["status"][:6], found.allows_local_read) == ("cancel", True)
         assert world.ask(node, f"GET /v1/executions/{id}?wait_s=10").body["status"] == "cancelled"
         assert "event: execution_cancelled" in world.ask(node, f"GET /v1/executions/{id}/events").body
-        assert not world.ask(node, f"GET /v1/executions/{id}?consistency=strong").is_near
-        assert not world.ask(node, "GET /v1/workflows", X_Thaiyyal_Consistency="strong").is_near
+        assert not world.ask(node, f"GET /v1/executions/{id}?consistency=strong").allows_local_read
+        assert not world.ask(node, "GET /v1/workflows", X_Thaiyyal_Consistency="strong").allows_local_read
         assert world.ask(node, "GET /v1/executions/no-such").status == 404
         world.ask(node, "PUT /v1/kv/k", {"value": node.host})
-        assert not world.ask(node, "GET /v1/kv/k").is_near
+        assert not world.ask(node, "GET /v1/kv/k").allows_local_read
     assert world.ask(world.worker, "GET /v1/workflows?consistency=stale").status == 400
     assert world.ask(world.worker, "GET /v1/workflows", X_Thaiyyal_Consistency="weak").status == 400
 
@@ -130,7 +130,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
             ECHO | {"inputs": {"card": {"type": "string", "class": "payment"}}}, inputs={"card": "4242"}
         )
         first = client.start(ECHO, idempotency_key="answer lost", tags={"of": "lost"})
-    world.until(lambda: world.ask(worker, f"GET /v1/executions/{first.id}").is_near)
+    world.until(lambda: world.ask(worker, f"GET /v1/executions/{first.id}").allows_local_read)
     world.until(lambda: voter.ask("GET", "/v1/status")["payloads"]["missing"] == 0)
 
     assert world.ask(worker, f"GET /v1/executions/{classified.id}").body["final_output"] == {"card": "4242"}
@@ -167,14 +167,14 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
 
         for node in dict.fromkeys((voter, worker)):
             found = send(node, reader, f"GET /v1/executions/{ended.id}")
-            assert (found.body["final_output"], found.is_near) == (big, True)
+            assert (found.body["final_output"], found.allows_local_read) == (big, True)
             for path in ("whoami", "workflows", "executions", f"executions/{ended.id}/logs", "statistics"):
                 assert send(node, reader, f"GET /v1/{path}").status == 200, path
             query = {"query": f'{{ execution(id: "{ended.id}") {{ status }} }}'}
             assert send(node, reader, "POST /v1/graphql", query, Content_Type="application/json").body["data"]
             masked = send(node, reader, f"GET /v1/executions/{classified.id}")
             assert (masked.status, "4242" in json.dumps(masked.body["final_output"])) == (200, False)
-            assert world.ask(node, "GET /v1/kv/k?consistency=stale").is_near
+            assert world.ask(node, "GET /v1/kv/k?consistency=stale").allows_local_read
             for request, body in (
                 ("POST /v1/executions", {"workflow": ECHO}),
                 ("POST /v1/executions", {"workflow": ECHO, "inputs": {"other": "y" * 100_000}}),
@@ -217,7 +217,7 @@ def test_a_cut_off_region_serves_reads_and_rejects_writes_and_its_client_fails_o
             node.launch()
 
         def reads_again(node: Node) -> bool:
-            return send(node, reader, f"GET /v1/executions/{ended.id}").is_near
+            return send(node, reader, f"GET /v1/executions/{ended.id}").allows_local_read
 
         world.until(lambda: reads_again(voter) and reads_again(worker))
         assert world.ask(worker, "PUT /v1/kv/k", {"value": 1}).body["elsewhere"]["region"] == "eu-west"
@@ -240,7 +240,7 @@ def test_only_the_cut_off_leader_region_rejects_writes_in_a_partition_or_a_drill
         assert during_the_election.start(ECHO).id
         assert left.run(ECHO, tags={"of": "deposed"}).status == "completed"
         assert len(left.list(tag=("of", "deposed")).executions) == 1
-    assert world.ask(lost, "GET /v1/executions").is_near
+    assert world.ask(lost, "GET /v1/executions").allows_local_read
     rig.heal()
 
     def drill_begins() -> bool:
@@ -248,6 +248,6 @@ def test_only_the_cut_off_leader_region_rejects_writes_in_a_partition_or_a_drill
 
     world.until(drill_begins)
     world.until(lambda: send(world.worker, "", "GET /readyz").body["status"] == "reads_only")
-    assert world.ask(world.worker, "GET /v1/executions").is_near
+    assert world.ask(world.worker, "GET /v1/executions").allows_local_read
     with world.client(world.worker) as client:
         assert client.run(ECHO).status == "completed"

@@ -24,11 +24,11 @@ from node.language.policies.node_labels import placeholder_step_type
 from node.language.policies.placement import to_policy_fields
 from node.language.policies.regions import REGION
 from node.language.policies.schema import policy_schema, workflow_policy_schema
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.difference import diff_definitions
 from node.worker.capabilities import WorkerCapabilities
 from tests.support.findings import findings_of
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import Transcribed, transcribed
 
 EAST, BOTH = {"region": "us-east"}, {"prefer": ["us-east", "eu-west"]}
@@ -123,7 +123,7 @@ def test_language_version_1_ignores_workflow_regions_so_they_are_refused(own: An
 
 @pytest.mark.parametrize("own", [EAST, {"prefer": "speed"}])
 async def test_a_workflow_with_ignored_regions_runs_below_the_regions_feature_level(own: Any) -> None:
-    async with level2(level=18) as it:
+    async with v2(level=18) as it:
         assert (await it.run(flow(None, whole=own, level=1))).status == "completed"
 
 
@@ -131,7 +131,7 @@ def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_la
     def segments(whole: Any) -> int:
         workflow = flow(None, None, whole=whole)
         workflow["nodes"][0] |= {"type": "task", "data": {"step": "own"}}
-        registry = {**LEVEL1, "own": placeholder_step_type("own", "pure")}
+        registry = {**V1_STEP_TYPES, "own": placeholder_step_type("own", "pure")}
         return len(compile_plan(load(json.dumps(workflow), registry=registry, for_others=True)).segments)
 
     assert [segments(whole) for whole in (None, EAST, {"labels": {"code": "1"}})] == [1, 1, 2]
@@ -163,7 +163,7 @@ def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
 
 @pytest.mark.parametrize("drawn", [flow(EAST), flow(None, whole=BOTH)])
 async def test_a_workflow_with_regions_cannot_start_or_register_below_feature_level_19(drawn: Any) -> None:
-    async with level2(level=18) as it:
+    async with v2(level=18) as it:
         for attempt in (it.start(drawn), it.register("placed", drawn)):
             with pytest.raises((Conflict, Unavailable), check=transcribed(19)):
                 await attempt

@@ -45,7 +45,7 @@ async def start(at: RegionNode) -> str:
 
 async def read[T](reading: Awaitable[T]) -> tuple[T, bool]:
     """Return the result of a read, and whether a replica served it."""
-    before = current_regional_request.set(visit := RegionalRequest(is_near=True))
+    before = current_regional_request.set(visit := RegionalRequest(allows_local_read=True))
     try:
         return await reading, visit.freshness is not None
     finally:
@@ -53,8 +53,8 @@ async def read[T](reading: Awaitable[T]) -> tuple[T, bool]:
 
 
 async def status_at(node: RegionNode, id: str, **how: Any) -> tuple[str, bool]:
-    view, is_near = await read(node.engine.get(id, **how))
-    return view.status, is_near
+    view, allows_local_read = await read(node.engine.get(id, **how))
+    return view.status, allows_local_read
 
 
 async def test_a_worker_reads_at_a_voter_of_its_region_but_not_at_a_witness(rig: RegionLocalRig) -> None:
@@ -97,8 +97,8 @@ async def test_waiting_readers_also_leave_a_lagging_replica(rig: RegionLocalRig)
     status, (seen, _) = await waiting
     assert status == ("cancelled", False)
     assert (seen[-1], len(seen)) == ("execution_cancelled", len(set(seen)))
-    page, is_near = await read(rig["b1"].engine.call_leader(ListExecutions()))
-    assert (page.items[0].status, is_near) == ("cancelled", False)
+    page, allows_local_read = await read(rig["b1"].engine.call_leader(ListExecutions()))
+    assert (page.items[0].status, allows_local_read) == ("cancelled", False)
 
 
 async def test_a_replica_shows_a_step_as_running_that_the_leader_has_handed_out(rig: RegionLocalRig) -> None:
@@ -108,8 +108,8 @@ async def test_a_replica_shows_a_step_as_running_that_the_leader_has_handed_out(
     leader.leader.roster.attach("w1", workers, capacity=1)
     id = await start(rig["b2"])
     await until(lambda: bool(workers.running))
-    view, is_near = await read(rig["b2"].engine.get(id, steps=True))
-    assert (view.status, [step.status for step in view.steps or ()], is_near) == (
+    view, allows_local_read = await read(rig["b2"].engine.get(id, steps=True))
+    assert (view.status, [step.status for step in view.steps or ()], allows_local_read) == (
         "running",
         ["running"],
         True,

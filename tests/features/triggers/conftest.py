@@ -15,7 +15,7 @@ from node.features.audit.streams.queries import ListAuditStreams
 from tests.support.nodes.api_server import Served, serve
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.forwarding_rig import engine_of
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.unit.cli.conftest import command as command
 from thaiyyal.client import Client
 
@@ -41,7 +41,7 @@ class ScheduleServer:
 async def office(tenant: Tenant) -> AsyncIterator[ScheduleServer]:
     """A separate coordinator, on which no schedule fires automatically. It is Monday, 2027-01-04, 08:00 UTC."""
     node, cleanup = tenant.node, AsyncExitStack()
-    leader = node.call(cleanup.enter_async_context, level2()).engine
+    leader = node.call(cleanup.enter_async_context, v2()).engine
     others = {name: part for name, part in node.parts.background.items() if name != "schedules"}
     try:
         async with serve(

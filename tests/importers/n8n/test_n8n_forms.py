@@ -9,7 +9,7 @@ import pytest
 from tests.importers.n8n.cases import SHOP, shop
 from tests.importers.n8n.forms import in_berlin, model_calls, run_at, run_with_model, values_of, when
 from tests.importers.n8n.test_n8n_report import edit, imported, line, node, report_entry
-from tests.importers.runner import LEVEL1, _built, _language_steps, run
+from tests.importers.runner import V1_STEP_TYPES, _built, _language_steps, run
 
 BEFORE_SUMMER_TIME = "2026-03-28T01:30:00.250Z"
 
@@ -56,7 +56,7 @@ def test_dates_follow_the_calendar_of_the_workflow_s_zone():
 
 def test_a_retry_of_a_script_does_not_read_the_time_again():
     tree = imported(line(edit("={{ $now }}"))).workflows["flow"]
-    _, plan = _built(json.dumps(tree), {**LEVEL1, **_language_steps()})
+    _, plan = _built(json.dumps(tree), {**V1_STEP_TYPES, **_language_steps()})
     ids = [step["id"] for step in tree["nodes"]]
     together = [[ids[at] for at in segment.steps] for segment in plan.segments]
     assert ["edit_now"] in together

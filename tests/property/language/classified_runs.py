@@ -31,7 +31,7 @@ from node.language import codec
 from node.language.messages import SegmentResult, WorkflowClassification
 from node.language.plan import Plan
 from node.language.steps.base import HttpRequest, HttpResponse, RunState, Services, Settings, Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import Value, from_json
 from node.values.classified_inputs import encrypt_classified_inputs
 from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
@@ -61,7 +61,7 @@ class CompletedTask(NamedTuple):
 
 @lru_cache(maxsize=16)
 def _compiled(text: str) -> tuple[CompiledDefinition, LoadedPlan]:
-    compiled = language_compiler({**LEVEL1, **CUSTOM_STEP_TYPES})(text.encode())
+    compiled = language_compiler({**V1_STEP_TYPES, **CUSTOM_STEP_TYPES})(text.encode())
     return compiled, SegmentExecutor(Services(step_types=CUSTOM_STEP_TYPES)).load(
         compiled.plan, compiled.payload
     )

@@ -102,7 +102,7 @@ def check_predicted_classes(case: Case, run: Run) -> None:
     classes.
     """
     plan = run.done[0].plan
-    if any(step.type in ("sub_workflow", "cache") for step in plan.steps) and plan.level > 1:
+    if any(step.type in ("sub_workflow", "cache") for step in plan.steps) and plan.language_version > 1:
         return
     found: dict[str, set[str]] = {}
     for done in run.done:

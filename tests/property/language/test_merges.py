@@ -14,7 +14,7 @@ from node.language.errors import StepFailed
 from node.language.steps.base import RunState, Services, Step, StepType
 from node.language.values import Value
 from tests.seeds import examples
-from tests.support.rigs.language_v2_rig import level2, results
+from tests.support.rigs.language_v2_rig import results, v2
 
 PORTS = ("a", "b")
 
@@ -102,7 +102,7 @@ async def run(graph: Graph) -> dict[str, Any]:
         for edge in graph.edges
     ]
     types = {"probe": StepType("probe", (), "pure", probe, needs_data=False)}
-    async with level2(step_types=types) as node:
+    async with v2(step_types=types) as node:
         view = await node.run({"nodes": nodes, "edges": edges})
         assert view.status == "completed"
         return results(view)

@@ -15,7 +15,7 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local
 from node.language.steps.base import Services
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import to_json
 
 json_values = st.recursive(
@@ -26,14 +26,14 @@ json_values = st.recursive(
     max_leaves=10,
 )
 SLOW = {"http", "retry", "delay", "rate_limiter", "throttle", "parallel"}
-type_names = st.sampled_from(sorted(set(LEVEL1) - SLOW)) | st.text(max_size=5)
+type_names = st.sampled_from(sorted(set(V1_STEP_TYPES) - SLOW)) | st.text(max_size=5)
 ids = st.sampled_from(["a", "b", "c", "d", "", "a.b", "é"])
 
 
 @st.composite
 def nodes(draw: st.DrawFn) -> dict[str, Any]:
     kind = draw(type_names)
-    names = [field.name for field in LEVEL1[kind].fields] if kind in LEVEL1 else ["x"]
+    names = [field.name for field in V1_STEP_TYPES[kind].fields] if kind in V1_STEP_TYPES else ["x"]
     data = draw(st.dictionaries(st.sampled_from([*names, "label"]), json_values, max_size=5))
     return {"id": draw(ids), "type": kind, "data": data}
 

@@ -150,7 +150,7 @@ def ancestors(plan: Plan, index: int) -> set[int]:
 def try_payload(payload: Any) -> None:
     with contextlib.suppress(LoadError):
         plan = compile_plan(load(payload))
-        if plan.level == 2:
+        if plan.language_version == 2:
             check_plan(plan)
 
 

@@ -23,7 +23,7 @@ from node.language.values import from_json
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.scenario.language_v2.test_multiple_approvers import LINK, NAME, NO, approval_workflow, waiting
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, output, results
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, output, results, v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -97,7 +97,7 @@ async def test_an_approval_shows_its_details_and_the_form_values_are_its_result(
         timeout="72h",
     )
     steps = [node("reason", "set", values={"why": "broken"}), node("order", "set", values={"id": 7}), boss]
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start({"nodes": steps, "edges": []}, {"amount": 450, "customer": "Cy"})).id
         await until(lambda: waits(it, id) == [NAME])
         seen = await get_approval(it, id, FINANCE)
@@ -125,7 +125,7 @@ async def test_an_approval_shows_its_details_and_the_form_values_are_its_result(
 async def test_an_invalid_form_value_is_rejected_with_its_field_name_and_the_step_waits(
     is_early: bool,
 ) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=is_early, form=FORM), "go" if is_early else NAME)
         assert await decision_errors(it, id, NO) == {"comment": transcribed("reject")}
         assert await decision_errors(it, id, {**NO, "comment": " "}) == {"comment": transcribed("reject")}
@@ -146,7 +146,7 @@ async def test_an_invalid_form_value_is_rejected_with_its_field_name_and_the_ste
 
 @pytest.mark.parametrize("choice", CHOICES)
 async def test_choices_are_ports(choice: str) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, choice_workflow())
         assert (await decision_errors(it, id, YES)).keys() == {"choice", "approved"}
         assert await decision_errors(it, id, {"choice": "timeout"}) == {
@@ -159,7 +159,7 @@ async def test_choices_are_ports(choice: str) -> None:
 
 
 async def test_the_required_number_of_approvers_must_pick_the_same_choice() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, choice_workflow(needed=2, form={"limit": {"default": 5}}))
         await send(it, id, NAME, {"choice": "refund", "limit": 1}, ANN)
         await send(it, id, NAME, {"choice": "voucher"}, BOB)
@@ -176,7 +176,7 @@ async def test_the_required_number_of_approvers_must_pick_the_same_choice() -> N
 
 
 async def test_a_timed_out_approval_has_no_choice_and_no_form_values() -> None:
-    async with level2() as it:
+    async with v2() as it:
         view = await it.run(choice_workflow(timeout=0.01, form={"limit": {"default": 5}}))
         way, result = output(view)
         assert (way, result["choice"], result["limit"], result["timed_out"]) == ("timeout", None, None, True)
@@ -186,7 +186,7 @@ async def test_a_timed_out_approval_has_no_choice_and_no_form_values() -> None:
 
 @pytest.mark.parametrize("how", ["cancel", "terminate"])
 async def test_an_approval_can_be_read_after_its_execution_was_ended(how: str) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(title="Well?", needed=2))
         await send(it, id, NAME, YES, BOB)
         await (
@@ -200,7 +200,7 @@ async def test_an_approval_can_be_read_after_its_execution_was_ended(how: str) -
 
 
 async def test_each_loop_item_has_its_own_approval() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(in_a_loop(3))).id
         await until(lambda: it.engine.state.executions[id].parked == 3)
         assert [(one["path"], one["title"]) for one in await list_approvals(it, ANN)] == [
@@ -222,7 +222,7 @@ async def test_each_loop_item_has_its_own_approval() -> None:
 
 
 async def test_an_execution_retains_its_most_recent_approvals() -> None:
-    async with level2() as it:
+    async with v2() as it:
         view = await it.run(in_a_loop(closed_max + 1, timeout=0))
         assert (await get_approval(it, view.id, path=(1,)))["status"] == "timed_out"
         with pytest.raises(NotFound, check=transcribed(closed_max)):
@@ -230,7 +230,7 @@ async def test_an_execution_retains_its_most_recent_approvals() -> None:
 
 
 async def test_an_approval_without_a_form_can_be_read_too() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=True), "go")
         with pytest.raises(NotFound, check=transcribed()):
             await get_approval(it, id)
@@ -256,7 +256,7 @@ async def test_an_approval_without_a_form_can_be_read_too() -> None:
 async def test_a_signed_link_decides_only_an_approval_that_allows_it(
     data: dict[str, Any], is_taken: bool
 ) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(**data))
         if is_taken:
             await send_decision(it, id, YES, LINK)
@@ -271,7 +271,7 @@ async def test_a_signed_link_decides_only_an_approval_that_allows_it(
     "who", [Caller("jwt:ann", "other", "admin", "jwt"), Caller("jwt:ann", "default", "guest", "jwt")]
 )
 async def test_an_approval_is_hidden_from_callers_who_may_neither_read_nor_decide_it(who: Caller) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(title="Well?", approvers=["ann"]))
         for step in ("boss", "nobody"):
             with pytest.raises(NotFound, check=transcribed()):
@@ -284,7 +284,7 @@ async def test_a_supplied_result_is_validated_against_the_form() -> None:
         "nodes": [node("boss", "approval", form=FORM), node("end", "delay", duration=0)],
         "edges": edges("boss>end"),
     }
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, payload)
         with acting_as(ANN):
             for bad in (None, NO, {"timed_out": True, "limit": "all"}):
@@ -309,7 +309,7 @@ async def test_a_cluster_with_older_members_rejects_newer_approval_features(data
     if not data:
         payload["nodes"].append(node("tell", "log", message="still open"))
         payload["edges"] += edges("boss.remind>tell")
-    async with level2(level=5) as it:
+    async with v2(level=5) as it:
         with pytest.raises(Conflict, check=transcribed("6")):
             await it.start(payload)
         id = await waiting(it, approval_workflow())

@@ -16,7 +16,7 @@ from node.language import codec
 from node.schema.feature_levels import LEVEL_0_23
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, refused, send
 from tests.scenario.language_v2.test_execution import edges, node
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, results
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, results, v2
 from tests.waiting import until
 
 NAME = "approval:boss"
@@ -56,7 +56,7 @@ async def next_round(it: LanguageV2Rig, id: str) -> None:
 async def test_a_repeated_decision_is_refused_and_the_next_round_waits(
     kind: str, second: tuple[int, ...], is_early: bool
 ) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(looped(kind))).id
         if not is_early:
             await next_round(it, id)
@@ -78,7 +78,7 @@ async def test_a_repeated_decision_is_refused_and_the_next_round_waits(
 
 async def test_a_repeated_decision_does_not_reach_another_step_with_the_same_signal() -> None:
     steps = [node(id, "approval", name="ok") for id in ("first", "second", "third")]
-    async with level2() as it:
+    async with v2() as it:
         id = (
             await it.start({"nodes": steps, "edges": edges("first.approved>second", "second.approved>third")})
         ).id
@@ -94,7 +94,7 @@ async def test_a_repeated_decision_does_not_reach_another_step_with_the_same_sig
 
 
 async def test_a_surplus_early_vote_counts_neither_for_the_next_round_nor_in_a_fork() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(looped(needed=2))).id
         await send(it, id, NAME, YES, ANN)
         with refused("not_waiting"):
@@ -109,7 +109,7 @@ async def test_a_surplus_early_vote_counts_neither_for_the_next_round_nor_in_a_f
 
 
 async def test_early_decisions_that_name_their_items_reach_them() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(looped(name="refund-{{ item }}"))).id
         await send(it, id, "refund-9000", NO, ANN)
         await send(it, id, "refund-10", YES, ANN)
@@ -120,7 +120,7 @@ async def test_early_decisions_that_name_their_items_reach_them() -> None:
 
 async def test_a_repeated_vote_without_a_path_does_not_reach_a_parallel_round() -> None:
     steps = [node("loop", "for_each", items=[10, 9000]), node("boss", "approval", needed=2)]
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start({"nodes": steps, "edges": edges("loop.item>boss")})).id
         await until(lambda: len(paths(it, id)) == 2)
         with refused("path_required"):
@@ -134,7 +134,7 @@ async def test_a_repeated_vote_without_a_path_does_not_reach_a_parallel_round() 
 async def test_a_decision_that_is_delayed_after_validation_does_not_reach_the_next_round(
     is_early: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(looped())).id
         if not is_early:
             await next_round(it, id)
@@ -165,7 +165,7 @@ async def test_a_decision_that_is_delayed_after_validation_does_not_reach_the_ne
 async def test_replicas_refuse_a_second_early_decision_from_feature_level_20_on(
     level: int, buffered: int
 ) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         x = it.engine.state.executions[(await it.start(looped())).id]
         segments = [each.segment for each in it.engine.signal_steps.awaited(x.plan) if each.step == "boss"]
         command = c.Signal(x.id, NAME, codec.encode(YES), segments=segments)
@@ -177,7 +177,7 @@ async def test_replicas_refuse_a_second_early_decision_from_feature_level_20_on(
 
 async def test_a_round_that_is_no_longer_retained_still_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.coordinator.run.approvals.approval_requests.closed_max", 0)
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start(looped())).id
         await send(it, id, NAME, YES, ANN)
         await next_round(it, id)
@@ -192,7 +192,7 @@ async def test_an_approval_that_a_retry_repeats_ignores_an_earlier_decision() ->
         node("boss", "approval"),
         node("check", "expression", expression="input.approved ? 1 : input.missing.field"),
     ]
-    async with level2() as it:
+    async with v2() as it:
         id = (await it.start({"nodes": steps, "edges": edges("open>boss", "boss>check")})).id
         await send(it, id, NAME, NO, ANN)
         await send(it, id, NAME, YES, ANN)

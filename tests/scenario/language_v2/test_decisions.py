@@ -24,7 +24,7 @@ from node.language.values import from_json
 from node.values.references import manifest_of
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.support.rigs.forwarding_rig import engine_of
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, output, results
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, output, results, v2
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
 
@@ -92,7 +92,7 @@ def level(request: pytest.FixtureRequest) -> int:
 async def test_an_invalid_decision_is_rejected_with_the_expected_format_and_the_step_waits(
     level: int, is_early: bool
 ) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, approval_workflow(first=is_early), "go" if is_early else "approval:boss")
         for payload in [*NOT_DECISIONS, {**YES, "claimed_by": "ann"}, {**YES, "aproved": False}]:
             with refused("decision_invalid", transcribed('{"approved": true}', '{"approved": false}')):
@@ -107,7 +107,7 @@ async def test_an_invalid_decision_is_rejected_with_the_expected_format_and_the_
 
 async def test_a_decision_sent_as_a_payload_reference_is_rejected_with_the_reason() -> None:
     named = manifest_of([codec.encode({**YES, "by": "ann"})]).reference.encoded()
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=False), "approval:boss")
         with (
             acting_as(EVE),
@@ -118,7 +118,7 @@ async def test_a_decision_sent_as_a_payload_reference_is_rejected_with_the_reaso
 
 
 async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim(level: int) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, approval_workflow(first=False), "approval:boss")
         view = await send(it, id, "approval:boss", {**YES, "by": "the boss", "comment": "fine"}, EVE)
         assert view.signal == SignalView(True, [])
@@ -139,7 +139,7 @@ async def test_the_approver_is_the_login_and_a_supplied_name_is_only_a_claim(lev
 
 
 async def test_an_invalid_decision_buffered_by_an_earlier_release_is_ignored() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(), "go")
         x = it.engine.replica.state.executions[id]
         it.engine.leader.proposer.submit(c.Signal(id, "approval:boss", codec.encode("yes")))
@@ -169,7 +169,7 @@ async def test_an_invalid_decision_buffered_by_an_earlier_release_is_ignored() -
 async def test_an_approval_is_decided_by_its_approvers_alone(
     level: int, is_early: bool, approvers: list[str], who: Caller
 ) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(
             it, approval_workflow(first=is_early, approvers=approvers), "go" if is_early else "approval:boss"
         )
@@ -185,7 +185,7 @@ async def test_an_approval_is_decided_by_its_approvers_alone(
 
 async def test_computed_approvers_are_known_once_the_step_starts_waiting() -> None:
     payload = approval_workflow(approvers=["{{ inputs.boss }}", "group:{{ inputs.group }}"])
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, payload, "go", boss="ann", group="finance")
         with refused("not_waiting", transcribed("boss")):
             await send(it, id, "approval:boss", YES, ANN)
@@ -207,7 +207,7 @@ async def test_computed_approvers_are_known_once_the_step_starts_waiting() -> No
 
 
 async def test_groups_of_a_login_stay_out_of_the_log() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=False), "approval:boss")
         await send(it, id, "approval:boss", YES, BOB)
         await it.end(id)
@@ -221,7 +221,7 @@ async def test_groups_of_a_login_stay_out_of_the_log() -> None:
 )
 async def test_invalid_computed_approvers_fail_the_step(boss: Any, problem: Transcribed) -> None:
     approvers = ["{{ inputs.boss }}"] if boss == "" else "{{ inputs.boss }}"
-    async with level2() as it:
+    async with v2() as it:
         view = await it.run(approval_workflow(first=False, approvers=approvers), {"boss": boss})
         assert view.error is not None
         assert (view.error.code, view.error.message) == ("invalid_data", problem)
@@ -229,7 +229,7 @@ async def test_invalid_computed_approvers_fail_the_step(boss: Any, problem: Tran
 
 async def test_an_input_that_equals_its_own_template_does_not_let_others_decide() -> None:
     text = "{{ inputs.boss }}"
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=False, approvers=[text]), "approval:boss", boss=text)
         with refused("not_an_approver"):
             await send(it, id, "approval:boss", YES, EVE)
@@ -244,7 +244,7 @@ async def test_each_approver_decides_their_own_loop_item_under_one_signal_name()
         ],
         "edges": edges("each.item>boss", "each.done>end"),
     }
-    async with level2() as it:
+    async with v2() as it:
         view = await it.start(payload, {"who": ["ann", "eve", "bob@example.org"]})
         x = it.engine.replica.state.executions[view.id]
         scopes = lambda: [a.stage for s in (x.scopes or {}).values() for a in s.attempts.values()]  # noqa: E731
@@ -262,7 +262,7 @@ async def test_a_computed_signal_name_cannot_bypass_the_approvers() -> None:
     payload = approval_workflow(name="{{ inputs.topic }}", approvers=["ann"])
     payload["nodes"].append(node("other", "wait_signal", name="news"))
     payload["edges"] += edges("first>other")
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, payload, "go", topic="news")
         with refused("not_an_approver"):
             await send(it, id, "news", {**YES, "by": "ann"}, EVE)
@@ -274,7 +274,7 @@ async def test_a_computed_signal_name_cannot_bypass_the_approvers() -> None:
 
 
 async def test_an_unknown_signal_name_is_rejected_with_the_valid_names(level: int) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, approval_workflow(), "go")
         text = transcribed("approve:boss", "go", "approval:boss")
         with refused("signal_unknown", text):
@@ -285,7 +285,7 @@ async def test_an_unknown_signal_name_is_rejected_with_the_valid_names(level: in
 
 
 async def test_an_early_signal_is_reported_as_buffered_and_delivered_later(level: int) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, approval_workflow(), "go")
         view = await send(it, id, "approval:boss", YES, ANN)
         assert view.signal == SignalView(False, ["go"])
@@ -309,7 +309,7 @@ def reminded(name: str) -> dict[str, Any]:
 
 
 async def test_a_decision_after_the_timeout_decides_the_follow_up_approval(level: int) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, reminded("approval:manager"), "mailed", patience="1ms")
         view = await send(it, id, "approval:manager", YES, ANN)
         assert view.signal == SignalView(False, ["mailed"])
@@ -318,7 +318,7 @@ async def test_a_decision_after_the_timeout_decides_the_follow_up_approval(level
 
 
 async def test_a_decision_that_no_step_can_take_is_rejected_with_the_awaited_signals(level: int) -> None:
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         id = await waiting(it, reminded("approval:again"), "mailed", patience="1ms")
         text = transcribed("approval:manager", "mailed", "approval:again")
         with refused("not_waiting", text):
@@ -337,7 +337,7 @@ async def test_a_signal_is_buffered_for_the_next_iteration_but_not_for_a_finishe
         "edges": edges("zero>rounds", "rounds.body>in", "in>out", "out>more", "rounds.done>end"),
     }
     payload["nodes"].insert(0, node("zero", "number", value=0))
-    async with level2() as it:
+    async with v2() as it:
         view = await it.start(payload)
         for name in ("in", "in", "out", "out"):
             await send(it, view.id, name, None, EVE)
@@ -347,7 +347,7 @@ async def test_a_signal_is_buffered_for_the_next_iteration_but_not_for_a_finishe
 
 
 async def test_a_decision_is_revalidated_if_its_step_moved_on_while_it_was_in_flight() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, reminded("approval:manager"), "approval:manager", patience="100ms")
         it.rig.log.held = True
         await until(lambda: it.engine.stats()["timers_fired_total"] == 1)
@@ -369,7 +369,7 @@ async def test_a_decision_that_is_sent_twice_counts_once_whoever_sends_it_and_wh
         "nodes": [node("a", "approval", name="ok"), node("b", "approval", name="ok")],
         "edges": edges("a>b"),
     }
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, payload, "ok")
         await send(it, id, "ok", YES, ANN, key="k1")
         await until(lambda: waits(it, id) == ["ok"])
@@ -396,7 +396,7 @@ async def test_only_an_approver_may_supply_an_approvals_result_and_their_login_i
         "edges": edges("boss>pause", "pause>yes"),
     }
     forged = codec.encode({"approved": True, "by": "ann"})
-    async with level2() as it:
+    async with v2() as it:
         skips = [await waiting(it, payload, "approval:boss") for _ in range(2)]
         for id, who in zip(skips, (ANN, ROOT), strict=True):
             with acting_as(EVE), refused("not_an_approver", transcribed("ann, admins")):
@@ -424,7 +424,7 @@ async def test_a_fork_cannot_reuse_a_decision_for_different_values() -> None:
         "edges": edges("price>boss", "boss>tax", "tax>paid"),
     }
     more = codec.encode({"amount": 5000.0})
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, payload, "approval:boss")
         await send(it, id, "approval:boss", YES, ANN)
         assert output(await it.end(id)) == "5 by token:4f1c (ann)"
@@ -465,7 +465,7 @@ CHILD = {
 
 
 async def test_a_fork_cannot_reuse_a_decision_in_a_loop_for_different_values() -> None:
-    async with level2() as it:
+    async with v2() as it:
         view = await it.start(LOOP)
         x = it.engine.replica.state.executions[view.id]
         for index in range(2):
@@ -485,7 +485,7 @@ async def test_a_fork_cannot_reuse_a_decision_in_a_loop_for_different_values() -
 
 
 async def test_a_sub_workflows_approvals_cannot_be_bypassed() -> None:
-    async with level2() as it:
+    async with v2() as it:
         await it.register("ask", {"language": 2} | approval_workflow(first=False, approvers=["ann"]))
         parent = await it.start(CHILD)
         await until(lambda: any(waits(it, id) for id in it.engine.replica.state.executions))
@@ -509,7 +509,7 @@ async def test_a_sub_workflows_approvals_cannot_be_bypassed() -> None:
 
 async def test_pausing_before_a_sub_workflow_does_not_bypass_its_approvals() -> None:
     steps = [node("first", "wait_signal", name="go"), node("ask", "sub_workflow", workflow_id="ask")]
-    async with level2() as it:
+    async with v2() as it:
         await it.register("ask", {"language": 2} | approval_workflow(first=False, approvers=["ann"]))
         parent = await it.start({"nodes": steps, "edges": edges("first>ask")})
         await until(lambda: waits(it, parent.id))
@@ -536,7 +536,7 @@ async def test_decisions_in_a_loops_sub_workflows_stay_protected_in_forks_of_for
         ],
         "edges": edges("many>each", "each.item>child", "each.done>pause", "pause>paid"),
     }
-    async with level2(limits=Limits(journal_max=journal_max)) as it:
+    async with v2(limits=Limits(journal_max=journal_max)) as it:
         ask = {"language": 2, "nodes": [node("boss", "approval", timeout="1ms")]}
         await it.register("ask", ask)
         view = await it.end((await it.start(payload)).id)
@@ -560,7 +560,7 @@ async def test_a_sub_workflow_in_a_summarized_loop_is_assumed_to_contain_a_decis
         ],
         "edges": edges("many>each", "each.item>child", "each.done>pause", "pause>paid"),
     }
-    async with level2(limits=Limits(journal_max=24)) as it:
+    async with v2(limits=Limits(journal_max=24)) as it:
         quick = {"language": 2, "nodes": [node("one", "expression", expression="1")], "edges": []}
         await it.register("quick", quick)
         view = await it.end((await it.start(payload)).id)
@@ -584,7 +584,7 @@ async def test_a_dead_letter_does_not_let_a_non_approver_supply_a_decision() -> 
         "edges": edges("boss>charge"),
     }
     forged = codec.encode({"approved": True, "by": "ann"})
-    async with level2(step_types={"charge": charge}) as it:
+    async with v2(step_types={"charge": charge}) as it:
         id = await waiting(it, payload, "approval:boss")
         await send(it, id, "approval:boss", YES, ANN)
         letters = it.engine.replica.state.deadletters.letters

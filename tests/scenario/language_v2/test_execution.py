@@ -18,7 +18,7 @@ from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
 from tests.support.rigs.forwarding_rig import engine_of
-from tests.support.rigs.language_v2_rig import level2, output, results
+from tests.support.rigs.language_v2_rig import output, results, v2
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
@@ -69,7 +69,7 @@ async def test_an_error_port_takes_the_failure_and_the_execution_completes():
         ],
         "edges": edges("f>after", "f.error>h"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert (view.status, output(view)) == ("completed", "mine")
     assert "after" not in results(view)
@@ -97,13 +97,13 @@ async def test_the_item_edge_activates_a_step_even_if_its_other_edge_is_not_take
         node("end", "expression", expression="input"),
     ]
     ways = ["each.item>big", "each.item>twice", "twice>end", *ways]
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run({"nodes": steps, "edges": edges(*ways)})
     assert output(view)["results"] == [2, 14]
 
 
 async def test_without_an_error_port_the_execution_fails_and_names_the_step():
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run({"nodes": [FAIL], "edges": []})
     assert (view.status, view.error.code, view.error.node, view.error.message) == (
         "failed",
@@ -124,7 +124,7 @@ async def test_a_chain_of_guards_watches_the_one_step_that_feeds_it():
         ],
         "edges": edges("get>again", "again>late", "late>caught"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert len(server.asked) == 3
@@ -142,7 +142,7 @@ async def test_retry_outputs_the_value_of_the_successful_attempt():
         ],
         "edges": edges("get>again", "again>n"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         assert output(await node_.run(payload)) == 3
 
 
@@ -160,7 +160,7 @@ async def test_for_each_collects_in_order_and_nests():
             "rows>outer", "outer.item>inner", "inner.item>cell", "inner.done>row", "outer.done>total"
         ),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert results(view)["outer"]["results"] == [30, 0, 32]
@@ -177,7 +177,7 @@ async def test_a_body_reads_steps_outside_its_loop_and_tolerates_failures():
         ],
         "edges": edges("rows>each", "each.item>share"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     got = output(view)
@@ -194,7 +194,7 @@ async def test_while_loop_goes_on_until_its_condition_fails():
         ],
         "edges": edges("start>loop", "loop.body>double", "loop.done>end"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         assert output(await node_.run(payload)) == [128, 7]
 
 
@@ -211,7 +211,7 @@ async def test_index_counts_in_nested_while_loops_and_after_a_retry():
         ],
         "edges": edges("outer.body>inner", "inner.body>page", "outer.done>again"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert [request.url[-3:] for request in server.asked] == ["0-0", "0-1", "1-0", "1-1", "1-1"]
@@ -230,7 +230,7 @@ async def test_each_loop_iteration_has_its_own_idempotency_key():
         ],
         "edges": edges("start>loop", "loop.body>twice", "twice.item>post", "twice>next", "loop>last"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     keys = [(request.headers or {})["idempotency-key"].partition(":")[2] for request in server.asked]
@@ -246,7 +246,7 @@ async def test_a_waiting_loop_reports_its_iteration():
         ],
         "edges": edges("loop.body>answer", "loop>end"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.start(payload)
         await node_.engine.signals.send(view.id, "answer", codec.encode(1.0))
 
@@ -269,7 +269,7 @@ def halves(items: str, **more: Any) -> dict[str, Any]:
 
 
 async def test_the_item_that_failed_is_named():
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(halves("{{ range(1, 200) }}"))
         (row,) = (await node_.engine.executions.page(limit=1)).items
     assert view.error is not None
@@ -287,7 +287,7 @@ async def test_items_of_nested_loops_are_named_and_handed_to_an_error_port():
         ],
         "edges": edges("days.item>orders", "orders.item>share", "days.error>why"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     place, item = output(view)
     assert place == "orders[2].share[1]"
@@ -304,7 +304,7 @@ async def test_the_item_is_named_when_the_coordinator_fails_the_step():
         ],
         "edges": edges("each.item>wait"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.error is not None
     assert (view.error.code, view.error.place, view.error.item) == ("timeout", "wait[0]", '"C-1"')
@@ -313,7 +313,7 @@ async def test_the_item_is_named_when_the_coordinator_fails_the_step():
 async def test_a_dead_letter_names_its_item():
     payload = halves("{{ [1, 138] }}")
     payload["nodes"][1]["policy"] = {"on_exhausted": "dead_letter"}
-    async with level2() as node_:
+    async with v2() as node_:
         await node_.start(payload)
 
         async def dead_letters():
@@ -324,7 +324,7 @@ async def test_a_dead_letter_names_its_item():
 
 
 async def test_item_details_are_not_logged_in_a_cluster_with_older_versions():
-    async with level2(level=1) as node_:
+    async with v2(level=1) as node_:
         view = await node_.run(halves("{{ [138] }}"))
     assert view.error is not None
     assert (view.error.path, view.error.place, view.error.item) == ((), "", "")
@@ -359,7 +359,7 @@ def orders(items: str, **more: Any) -> dict[str, Any]:
 
 async def test_a_retry_runs_only_the_unfinished_items():
     shop = Shop("3")
-    async with level2(http=shop) as node_:
+    async with v2(http=shop) as node_:
         view = await node_.run(orders("{{ range(0, 6) }}"))
         assert (view.status, view.error and view.error.place) == ("failed", "order[3]")
         before = [order for order in shop.asked if order != "3"]
@@ -378,7 +378,7 @@ async def test_a_retry_runs_only_the_unfinished_items():
 
 async def test_a_loop_that_failed_before_an_upgrade_resumes_after_it():
     shop = Shop("3")
-    async with level2(http=shop, level=2) as node_:
+    async with v2(http=shop, level=2) as node_:
         view = await node_.run(orders("{{ range(0, 6) }}"))
         assert view.status == "failed"
         shop.refused.clear()
@@ -391,7 +391,7 @@ async def test_a_loop_that_failed_before_an_upgrade_resumes_after_it():
 
 async def test_a_loop_that_computes_other_items_continues_with_its_original_ones():
     shop = Shop("3")
-    async with level2(http=shop) as node_:
+    async with v2(http=shop) as node_:
         view = await node_.run(orders("{{ [1, 3, toEpochMillis(now())] }}", tolerated_failures=0))
         assert view.status == "failed"
         shop.refused.clear()
@@ -407,7 +407,7 @@ async def test_a_loop_followed_by_a_retry_step_also_resumes():
     payload["nodes"].append(node("again", "retry", max_attempts=3, initial_delay="50ms"))
     payload["nodes"][2]["data"] = {"expression": "input.value.results"}
     payload["edges"] = edges("each.item>order", "each>again", "again>all")
-    async with level2(http=shop) as node_:
+    async with v2(http=shop) as node_:
         started = await node_.start(payload)
         await until(lambda: shop.asked.count("3") >= 2, every_s=0)
         shop.refused.clear()
@@ -428,7 +428,7 @@ async def test_a_loop_that_is_tried_again_continues_at_the_failed_round():
         ],
         "edges": edges("start>loop", "loop.body>post", "post>next", "loop>again"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     keys = [(request.headers or {})["idempotency-key"].partition(":")[2] for request in server.asked]
@@ -447,7 +447,7 @@ async def test_variables_travel_from_step_to_step_and_into_loops():
         ],
         "edges": edges("rate>keep", "keep>rows", "rows>each", "each.item>times", "each>sum"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert output(view) == 8
@@ -472,7 +472,7 @@ async def test_a_variable_set_before_a_failure_is_available_after_the_error_port
         ],
         "edges": edges("rate>keep", "keep>count", "count>get", "get.error>again", "again>told"),
     }
-    async with level2(http=Server(*[reply(503)] * 10)) as node_:
+    async with v2(http=Server(*[reply(503)] * 10)) as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert output(view) == [2, 2], "what was tried again counts once"
@@ -489,7 +489,7 @@ async def test_an_input_stays_what_it_was_when_a_context_step_takes_its_name():
         ],
         "edges": edges("keep>near", "near>pause", "pause>far"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload, {"rate": 1})
     assert view.status == "completed", view.error
     assert (results(view)["near"], results(view)["far"]) == ([1, 5], [1, 5])
@@ -504,7 +504,7 @@ async def test_an_approval_waits_for_its_signal_and_takes_its_port():
         ],
         "edges": edges("ask.approved>yes", "ask.rejected>no"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.start(payload)
         with acting_as(Caller("local:ann", "default", "operator", "local")):
             await node_.engine.signals.send(
@@ -525,7 +525,7 @@ async def test_waits_end_by_time_too():
         ],
         "edges": edges("wait.timeout>late", "wait.received>ok", "late>pause", "ok>pause"),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert view.status == "completed", view.error
     assert output(view)["value"] == {"late": True}
@@ -537,7 +537,7 @@ async def test_independent_steps_run_and_join():
         "nodes": [*[node(name, "number", value=at) for at, name in enumerate(names)], node("all", "join")],
         "edges": [{"source": name, "target": "all"} for name in names],
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert output(view)["values"] == [0, 1, 2]
     assert set(itertools.chain(results(view))) == {*names, "all"}
@@ -558,7 +558,7 @@ async def test_an_id_of_64_bits_comes_back_to_the_service_as_it_was():
         ],
         "edges": edges("order>pay"),
     }
-    async with level2(http=server) as node_:
+    async with v2(http=server) as node_:
         view = await node_.run(payload)
     assert view.status == "completed"
     assert server.asked[1].url == "https://shop.example/orders/1234567890123456789"
@@ -593,7 +593,7 @@ async def test_the_error_handler_of_the_step_after_a_loop_does_not_catch_the_loo
         ],
         "edges": edges(f"loop.{port}>pay", "loop.done>after", edge),
     }
-    async with level2() as node_:
+    async with v2() as node_:
         view = await node_.run(payload)
     assert view.error is not None
     assert (view.status, view.error.code, view.error.node) == ("failed", "refused", "pay")

@@ -36,7 +36,7 @@ from node.features.executions.control.queries import operate
 from node.features.executions.explanations.why import explain_execution
 from node.language import codec
 from node.language.steps.base import HttpFailed, HttpResponse
-from tests.support.rigs.language_v2_rig import level2, results
+from tests.support.rigs.language_v2_rig import results, v2
 from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
 
@@ -166,7 +166,7 @@ def service():
 
 @pytest.fixture
 async def node(service):
-    async with level2(http=service) as running:
+    async with v2(http=service) as running:
         yield running
 
 
@@ -369,7 +369,7 @@ async def test_a_loop_whose_progress_was_too_large_to_store_is_not_retried(servi
     body = chain(big, post("charge"), post("ship", "fail=402"))
     payload["nodes"] += body["nodes"]
     payload["edges"] += [{"source": "each", "sourceHandle": "item", "target": "big"}, *body["edges"]]
-    async with level2(http=service, limits=Limits(loop_results_bytes_max=50)) as node:
+    async with v2(http=service, limits=Limits(loop_results_bytes_max=50)) as node:
         failed = await node.run(payload)
         with pytest.raises(Conflict):
             await retry(node, failed.id)
@@ -557,7 +557,7 @@ async def test_a_retried_or_forked_execution_waits_for_its_slot(node, service, w
 
 @pytest.fixture
 async def old_node(service):
-    async with level2(http=service, level=19) as running:
+    async with v2(http=service, level=19) as running:
         yield running
 
 

@@ -20,7 +20,7 @@ from node.language import codec
 from node.language.steps.base import StepFailed, StepType
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
 from tests.scenario.language_v2.test_execution import edges, node
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, output, results
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, output, results, v2
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import settle
 from tests.waiting import until
@@ -59,7 +59,7 @@ def decisions_of(result: Any) -> list[tuple[str, bool, str | None]]:
 
 
 async def test_the_required_number_must_approve_and_all_of_them_are_in_the_result() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=3))
         for who, comment, left in ((ANN, "fine", [NAME]), (BOB, None, [NAME]), (EVE, "at last", [])):
             view = await send(it, id, NAME, {**YES, "comment": comment}, who)
@@ -81,7 +81,7 @@ async def test_the_required_number_must_approve_and_all_of_them_are_in_the_resul
 
 
 async def test_one_rejection_decides_the_approval() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=3))
         await send(it, id, NAME, YES, ANN)
         await send(it, id, NAME, {**NO, "comment": "too much", "by": "the king"}, BOB)
@@ -92,7 +92,7 @@ async def test_one_rejection_decides_the_approval() -> None:
 
 
 async def test_a_person_counts_once_across_logins() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=2))
         for _ in range(2):
             await send(it, id, NAME, YES, ANN, key="once")
@@ -108,7 +108,7 @@ async def test_a_person_counts_once_across_logins() -> None:
 @pytest.mark.parametrize("who", [ANN, ROOT])
 async def test_no_single_person_can_supply_the_result_of_a_multi_approver_step(who: Caller) -> None:
     yes = codec.encode(YES)
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=2))
         await it.engine.workflows.register(
             workflow_id="child", payload=json.dumps({"language": 2, **approval_workflow(needed=2)}).encode()
@@ -128,7 +128,7 @@ async def test_no_single_person_can_supply_the_result_of_a_multi_approver_step(w
 
 async def test_an_initiator_cannot_skip_an_approval_that_excludes_them() -> None:
     skip = SkipOperation("boss", (), codec.encode({**YES, "path": "approved"}))
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, {"nodes": [node("boss", "approval", not_starter=True)]}, by=SUE)
         with acting_as(SUE), pytest.raises(RequestInvalid, check=transcribed("jwt:sue")):
             await operate(it.engine, id, skip)
@@ -138,7 +138,7 @@ async def test_an_initiator_cannot_skip_an_approval_that_excludes_them() -> None
 
 
 async def test_a_timed_out_approval_lists_the_votes_received_so_far() -> None:
-    async with level2() as it:
+    async with v2() as it:
         nobody = output(await it.run(approval_workflow(needed=2, timeout="1ms")))
         assert (nobody["path"], nobody["timed_out"], nobody["decisions"]) == ("timeout", True, [])
         id = await waiting(it, approval_workflow(needed=2, timeout="200ms"))
@@ -149,7 +149,7 @@ async def test_a_timed_out_approval_lists_the_votes_received_so_far() -> None:
 
 
 async def test_concurrent_votes_from_two_logins_of_one_person_count_once() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=3))
         it.rig.log.held = True
         sent = [send(it, id, NAME, YES, who) for who in (ANN, ANN_LOCAL, BOB)]
@@ -169,7 +169,7 @@ async def test_concurrent_votes_from_two_logins_of_one_person_count_once() -> No
 
 
 async def test_stored_comments_are_limited_in_size_but_the_deciding_vote_always_fits() -> None:
-    async with level2(limits=Limits(signal_bytes_max=1000)) as it:
+    async with v2(limits=Limits(signal_bytes_max=1000)) as it:
         id = await waiting(it, approval_workflow(needed=3))
         await send(it, id, NAME, {**YES, "comment": "x" * 800}, ANN)
         with pytest.raises(Overloaded, check=transcribed()):
@@ -180,7 +180,7 @@ async def test_stored_comments_are_limited_in_size_but_the_deciding_vote_always_
 
 
 async def test_only_votes_of_listed_approvers_count() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(needed=2, approvers=["ann", "group:finance"]))
         with refused("not_an_approver", transcribed("ann, group:finance")):
             await send(it, id, NAME, YES, EVE)
@@ -191,7 +191,7 @@ async def test_only_votes_of_listed_approvers_count() -> None:
 
 @pytest.mark.parametrize("approvers", [["ann"], ["{{ 'ann' }}"]])
 async def test_fewer_approvers_than_are_needed_fail_the_step_at_once(approvers: list[str]) -> None:
-    async with level2() as it:
+    async with v2() as it:
         view = await it.run(approval_workflow(needed=2, approvers=approvers))
         assert view.error is not None
         assert view.error.message == transcribed("approval.needed", "2")
@@ -206,7 +206,7 @@ async def test_items_of_a_loop_are_each_decided_by_several() -> None:
         ],
         "edges": edges("each.item>boss", "each.done>end"),
     }
-    async with level2() as it:
+    async with v2() as it:
         view = await it.start(payload)
         x = it.engine.replica.state.executions[view.id]
         open_now = lambda: [a.stage for s in (x.scopes or {}).values() for a in s.attempts.values()]  # noqa: E731
@@ -225,7 +225,7 @@ async def test_items_of_a_loop_are_each_decided_by_several() -> None:
 
 @pytest.mark.parametrize("is_early", [False, True], ids=["late", "early"])
 async def test_the_initiator_cannot_decide(is_early: bool) -> None:
-    async with level2() as it:
+    async with v2() as it:
         payload = approval_workflow(first=is_early, not_starter=True)
         id = await waiting(it, payload, "go" if is_early else NAME, by=ANN)
         for who in (ANN, ANN_LOCAL):
@@ -239,7 +239,7 @@ async def test_the_initiator_cannot_decide(is_early: bool) -> None:
 
 
 async def test_an_initiator_who_can_create_tokens_needs_an_sso_approver() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(not_starter=True), by=ROOT)
         with refused("not_an_approver", transcribed("OpenID Connect")):
             await send(it, id, NAME, YES, ANN)
@@ -256,7 +256,7 @@ async def test_an_initiator_who_can_create_tokens_needs_an_sso_approver() -> Non
 
 
 async def test_a_temporary_admin_counts_as_able_to_create_tokens() -> None:
-    async with level2() as it:
+    async with v2() as it:
         until_s = it.engine.cluster_clock.now() + 3600.0
         grant = TemporaryGrant("ann", "admin", until_s, "", 0.0, "local:root")
         await it.engine.commands.propose(PutGrant("default", "g1", grant))
@@ -269,14 +269,14 @@ async def test_a_temporary_admin_counts_as_able_to_create_tokens() -> None:
 
 @pytest.mark.parametrize("by", [None, WEBHOOK])
 async def test_nobody_is_excluded_if_a_webhook_started_the_execution(by: Caller | None) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(not_starter=True), by=by)
         await send(it, id, NAME, YES, ROOT)
         assert output(await it.end(id))["by"] == ROOT.subject
 
 
 async def test_the_initiator_of_a_fork_or_parent_execution_cannot_decide() -> None:
-    async with level2() as it:
+    async with v2() as it:
         await it.register("ask", {"language": 2} | approval_workflow(not_starter=True))
         parent = await it.start({"nodes": [node("ask", "sub_workflow", workflow_id="ask")]}, by=ANN)
         await until(lambda: any(waits(it, id) for id in it.engine.replica.state.executions))
@@ -312,7 +312,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
         ],
         "edges": edges("first>boss", "boss>end", "other>once"),
     }
-    async with level2(step_types={"once": StepType("once", (), "read", once, needs_data=False)}) as it:
+    async with v2(step_types={"once": StepType("once", (), "read", once, needs_data=False)}) as it:
         id = await waiting(it, payload, "go", by=ANN)
         for who in (EVE, BOB):
             await send(it, id, NAME, YES, who)
@@ -332,7 +332,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
 
 
 async def test_a_signed_link_cannot_decide_an_approval_that_needs_a_login() -> None:
-    async with level2() as it:
+    async with v2() as it:
         for data in ({"needed": 2}, {"not_starter": True}):
             for is_early in (False, True):
                 id = await waiting(it, approval_workflow(first=is_early, **data), "go" if is_early else NAME)
@@ -348,7 +348,7 @@ async def test_a_signed_link_cannot_decide_an_approval_that_needs_a_login() -> N
 
 
 async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(first=True, needed=3, not_starter=True), "go", by=ANN)
         await send(it, id, NAME, YES, EVE)
         await send(it, id, "go", None, ANN)
@@ -378,7 +378,7 @@ async def test_why_and_the_history_say_who_has_agreed_and_how_many_are_missing()
 
 @pytest.mark.parametrize("data", [{"needed": 2}, {"not_starter": True}])
 async def test_quorum_and_initiator_exclusion_are_rejected_with_older_members(data: dict[str, Any]) -> None:
-    async with level2(level=4) as it:
+    async with v2(level=4) as it:
         for attempt in (
             it.start(approval_workflow(**data)),
             it.register("ask", {"language": 2} | approval_workflow(**data)),

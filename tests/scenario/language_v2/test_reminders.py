@@ -27,7 +27,7 @@ from tests.scenario.language_v2.test_approval_forms import (
 from tests.scenario.language_v2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.language_v2.test_execution import edges, node
 from tests.scenario.language_v2.test_multiple_approvers import NAME, SUE, approval_workflow, waiting
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2, output
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, output, v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -83,7 +83,7 @@ async def events(it: LanguageV2Rig, id: str) -> list[tuple[str, str | None]]:
 
 async def test_the_steps_on_the_remind_port_run_each_interval_until_somebody_decides() -> None:
     mail = Mail()
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(title="Pay?", approvers=["ann"], remind="24h"))
         await advance_time(it, id, 23 * HOUR)
         assert mail.sent == []
@@ -103,7 +103,7 @@ async def test_the_steps_on_the_remind_port_run_each_interval_until_somebody_dec
 
 async def test_a_failed_reminder_does_not_end_the_approval() -> None:
     mail = Mail(fails=True)
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(remind="1h"))
         for _ in range(2):
             await advance_time(it, id, HOUR)
@@ -114,7 +114,7 @@ async def test_a_failed_reminder_does_not_end_the_approval() -> None:
 
 
 async def test_a_decision_stops_a_running_reminder() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, reminder_workflow(node("tell", "delay", duration="30d"), remind="1h"))
         await advance_time(it, id, HOUR)
         assert it.engine.state.executions[id].parked == 2
@@ -125,7 +125,7 @@ async def test_a_decision_stops_a_running_reminder() -> None:
 
 async def test_no_reminder_is_sent_after_the_timeout_or_during_a_pause() -> None:
     mail = Mail()
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(remind="24h", timeout="72h"))
         await it.engine.operations.execute(id, PauseOperation("", ""))
         await advance_time(it, id, 24 * HOUR)
@@ -138,7 +138,7 @@ async def test_no_reminder_is_sent_after_the_timeout_or_during_a_pause() -> None
 
 async def test_reminders_are_bounded_and_do_not_fill_the_history() -> None:
     mail = Mail()
-    async with level2(step_types=mail.types, limits=Limits(journal_max=60)) as it:
+    async with v2(step_types=mail.types, limits=Limits(journal_max=60)) as it:
         id = await waiting(it, reminder_workflow(remind="1h"))
         await advance_time(it, id, 50 * HOUR)
         await advance_time(it, id, 0)
@@ -158,7 +158,7 @@ async def test_in_a_loop_a_reminder_sees_its_item_and_earlier_results() -> None:
         node("boss", "approval", remind="1h"),
         node("tell", "mail", what="{{ node.shop.name }} {{ loop.outer.item }} {{ input.count }}"),
     ]
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = (await it.start({"nodes": steps, "edges": edges("each.item>boss", "boss.remind>tell")})).id
         await until(lambda: it.engine.state.executions[id].parked == 2)
         await advance_time(it, id, HOUR)
@@ -188,7 +188,7 @@ async def test_an_item_that_is_tried_again_reminds_under_new_keys() -> None:
 
     ways = edges("each.item>boss", "boss.remind>tell", "each.item>go", "go>book", "each.done>again")
     types = {**mail.types, "book": StepType("book", (), "write", book, needs_data=False)}
-    async with level2(step_types=types) as it:
+    async with v2(step_types=types) as it:
         id = (await it.start({"nodes": steps, "edges": ways})).id
         x = it.engine.state.executions[id]
         await until(lambda: awaited_now(x) == {NAME, "go"})
@@ -204,7 +204,7 @@ async def test_an_item_that_is_tried_again_reminds_under_new_keys() -> None:
 async def test_escalation_approvers_may_decide_after_the_escalation_delay() -> None:
     mail = Mail()
     escalate = {"after": "48h", "to": ["group:{{ 'finance' }}"]}
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(approvers=["ann"], escalate=escalate, remind="50h"))
         await advance_time(it, id, 47 * HOUR)
         with pytest.raises(RequestInvalid, check=transcribed("ann")):
@@ -223,7 +223,7 @@ async def test_escalation_approvers_may_decide_after_the_escalation_delay() -> N
 
 async def test_only_an_approver_may_delegate_an_approval() -> None:
     mail = Mail()
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(approvers=["ann"]))
         with pytest.raises(RequestInvalid, check=transcribed("ann")):
             await post_message(it, id, BOB, DELEGATED, to="eve")
@@ -243,7 +243,7 @@ async def test_only_an_approver_may_delegate_an_approval() -> None:
 
 
 async def test_delegation_gives_nobody_a_second_vote() -> None:
-    async with level2() as it:
+    async with v2() as it:
         payload = approval_workflow(approvers=["ann", "group:finance"], needed=2, not_starter=True)
         id = await waiting(it, payload, by=Caller("jwt:sue", "default", "operator", "jwt"))
         await send(it, id, NAME, YES, BOB)
@@ -276,7 +276,7 @@ async def assert_cannot_vote(it: LanguageV2Rig, id: str, who: Caller, *values: s
 
 @pytest.mark.parametrize(("first", "second"), [(ANN, EVE), (EVE, ANN)])
 async def test_a_delegated_vote_belongs_to_whoever_decides_first(first: Caller, second: Caller) -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(approvers=["ann", "group:finance"], needed=2))
         await post_message(it, id, ANN, DELEGATED, to="eve")
         await send(it, id, NAME, YES, first)
@@ -289,7 +289,7 @@ async def test_a_delegated_vote_belongs_to_whoever_decides_first(first: Caller, 
 
 
 async def test_delegating_a_vote_again_revokes_it_from_all_earlier_delegates() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow(approvers=["ann", "group:finance"], needed=3))
         for who, to in ((ANN, "eev"), (ANN, "eve"), (EVE, "sue"), (ANN, "bob@example.org")):
             await post_message(it, id, who, DELEGATED, to=to)
@@ -309,7 +309,7 @@ async def test_delegating_a_vote_again_revokes_it_from_all_earlier_delegates() -
 
 async def test_the_initiator_is_asked_for_clarification_and_replies() -> None:
     mail = Mail()
-    async with level2(step_types=mail.types) as it:
+    async with v2(step_types=mail.types) as it:
         id = await waiting(it, reminder_workflow(approvers=["ann"]), by=SUE)
         with pytest.raises(Conflict, check=transcribed("boss")):
             await post_message(it, id, SUE, REPLIED, "well")
@@ -336,7 +336,7 @@ async def test_the_initiator_is_asked_for_clarification_and_replies() -> None:
 
 
 async def test_clarification_cannot_be_requested_without_an_initiator() -> None:
-    async with level2() as it:
+    async with v2() as it:
         id = await waiting(it, approval_workflow())
         with pytest.raises(Conflict, check=transcribed()):
             await post_message(it, id, ANN, CLARIFICATION_REQUESTED, "Why?")

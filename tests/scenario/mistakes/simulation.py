@@ -52,7 +52,7 @@ from node.language.packages.pins import custom_step_types_in
 from node.language.plan import Plan
 from node.language.runtime.executor import run_segment
 from node.language.steps import base
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.operators import to_plain_value
 from node.language.v2.expressions.scope import SampleSecrets
 from node.language.values import Value, to_json
@@ -150,7 +150,7 @@ def register(original: Original, workflow: Mapping[str, Any]) -> Registered:
     report = check_payload(raw, loaded, packages=packages)
     if not report.valid:
         raise Refused(report.error)
-    compiled = language_compiler({**LEVEL1, **loaded})(raw, packages)
+    compiled = language_compiler({**V1_STEP_TYPES, **loaded})(raw, packages)
     control = msgspec.structs.replace(compiled.control, packages=())  # No node has to install them.
     compiled = replace(compiled, control=control, control_bytes=msgspec.msgpack.encode(control))
     return Registered(original, compiled, report.plan)

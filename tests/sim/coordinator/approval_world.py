@@ -29,7 +29,7 @@ from node.language.messages import SegmentResult, Task
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import Services, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.sim.coordinator.cluster_world import CALM_S, ClusterWorld
 from tests.sim.coordinator.workflows import UNIT_USAGE, Workflows, true_time
 
@@ -59,7 +59,7 @@ class ApprovalWorkflows(Workflows):
 
     def __init__(self) -> None:
         self.sent: dict[str, dict[tuple[str, int], set[str]]] = {}
-        registry = {**LEVEL1, "mail": StepType("mail", (), "write", self._mail, needs_data=False)}
+        registry = {**V1_STEP_TYPES, "mail": StepType("mail", (), "write", self._mail, needs_data=False)}
         self._compile = language_compiler(registry)
         self._real = {
             name: compile_plan(load(approval_workflow(most), registry=registry))

@@ -47,7 +47,7 @@ from node.language.messages import StepError
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.messages import AttemptLoss, TaskOutcome
 from node.worker.task_errors import error_result
 from tests.sim.coordinator.payment_workflows import ROOT, Workflows
@@ -176,7 +176,7 @@ class PaymentWorld(World):
         self.supplied = {}  # (execution ID, step, loop path) -> when the operator first resolved it
         self.violations = []
         self.actions = Counter()
-        self._compile = functools.cache(language_compiler(LEVEL1))
+        self._compile = functools.cache(language_compiler(V1_STEP_TYPES))
         self._plans = {}
         self._background = set()
 

@@ -61,7 +61,7 @@ class Recordings:
 
     def _note_state(self, x):
         encoded = encode_execution(x)
-        known = self.states.setdefault(x.recording, {}).setdefault((x.moves, x.told), encoded)
+        known = self.states.setdefault(x.recording, {}).setdefault((x.moves, x.journaled_reports), encoded)
         assert is_same_state(known, encoded), (
             f"{x.id} has changed without a move: {differing_fields(encoded, known)}"
         )

@@ -32,7 +32,7 @@ from node.features.api import Api
 from node.features.approvals.change_requests.background import ChangeRequestService
 from tests.support.http_requests import urlopen
 from tests.support.rigs.forwarding_rig import engine_of
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 from thaiyyal.client import Client, RetrySettings
 
 ROLES: Final = {"admins": "admin", "authors": "author", "operators": "operator", "finance": "viewer"}
@@ -58,13 +58,13 @@ class ApprovalsNode:
 
     def __init__(
         self,
-        level2: LanguageV2Rig,
+        v2: LanguageV2Rig,
         address: str,
         ask: LeaderCaller,
         decisions: ChangeRequestService,
         told: list[ReportedCall],
     ) -> None:
-        self.level2 = level2
+        self.v2 = v2
         self.address = address
         self.ask = ask
         self.decisions = decisions
@@ -102,7 +102,7 @@ async def _grants(shown: str) -> AuthenticatedIdentity:
 @contextlib.asynccontextmanager
 async def approvals_node(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> AsyncIterator[ApprovalsNode]:
     """Run a node for the duration of the block. `parts` adds the components of other features, by name."""
-    async with level2(level=level) as it:
+    async with v2(level=level) as it:
         engine = engine_of(it.engine)
         missing: Any = Missing()
         told: list[ReportedCall] = []

@@ -37,7 +37,7 @@ from node.features.editor.test_runs.planning.mock_services import preview_servic
 from node.language import codec
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json
 from node.worker.python_steps import user_steps
 from thaiyyal.step_types import describe
@@ -243,7 +243,7 @@ class Run:
 
 @lru_cache(64)
 def _compiled(settings: Settings, step_types: tuple[tuple[str, StepType], ...], payload: bytes):
-    compiled = language_compiler({**LEVEL1, **dict(step_types)}, settings)(payload)
+    compiled = language_compiler({**V1_STEP_TYPES, **dict(step_types)}, settings)(payload)
     return compiled, compiled.full_plan()
 
 

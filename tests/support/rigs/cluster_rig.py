@@ -33,7 +33,7 @@ from node.features.regions.autopilot.policy import RegionVoterPolicy
 from node.features.regions.autopilot.report_calls import serve_report
 from node.identity.sites import NO_SITE, Site
 from node.language.steps.base import Settings as LanguageSettings
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.peers.settings import TrafficClass
 from node.peers.status import PeerConnectionStatus
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
@@ -296,7 +296,7 @@ class Rig:
         self.nodes: dict[str, Node] = {}
         self.sites: dict[str, Site] = {}  # Optional. Set a node's site before it starts.
         self.feature_level = LEVEL
-        self.compile_payload: CompileFunction = language_compiler(LEVEL1, LanguageSettings())
+        self.compile_payload: CompileFunction = language_compiler(V1_STEP_TYPES, LanguageSettings())
 
     async def found(self, name: str = "n1") -> Node:
         node = await self._start(name, founder=True)

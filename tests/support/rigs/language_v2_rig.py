@@ -32,7 +32,7 @@ from node.language.messages import StepError, Task
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import HttpClient, Services, Settings, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json, to_json
 from node.worker.task_errors import error_result
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Rig, raise_level
@@ -128,7 +128,7 @@ async def level2(
     limits: Limits | None = None,
 ) -> AsyncIterator[LanguageV2Rig]:
     """Run a leading coordinator and a worker that executes real steps. `level` is the cluster feature level."""
-    registry = {**LEVEL1, **(step_types or {})}
+    registry = {**V1_STEP_TYPES, **(step_types or {})}
     settings = Settings(allow_http=http is not None, allow_localhost=True)
     services = Services(settings, now=lambda: datetime.now(UTC), http=http, step_types=step_types or {})
     with tempfile.TemporaryDirectory() as directory:

@@ -46,7 +46,7 @@ class StateRecorder:
         ended = {each.execution.plan: each.definition for each in fx.finished}
         for x in fx.touched:
             if x.recording:
-                self.states[x.recording][x.moves, x.told] = encode_execution(x)
+                self.states[x.recording][x.moves, x.journaled_reports] = encode_execution(x)
                 if x.recording not in self.latest or x.number >= self.latest[x.recording][0].number:
                     self.latest[x.recording] = x, ended.get(x.plan) or state.definitions[x.plan]
 
@@ -78,7 +78,7 @@ def check_states(timeline, states):
     turns = {}
     for turn in range(len(timeline.turns)):
         x = timeline.after(turn)
-        place, computed = (x.moves, x.told), encode_execution(x)
+        place, computed = (x.moves, x.journaled_reports), encode_execution(x)
         turns[place] = turn
         assert is_same_state(computed, states.get(place, computed)), (
             f"{x.id} at {place}: {differing_fields(computed, states[place])}"

@@ -33,7 +33,7 @@ from node.language.messages import SegmentResult, StepError
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_segment_now
 from node.language.steps.base import Services, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json, to_json
 from tests.sim.coordinator.recording_checks import Recordings
 from tests.support.rigs.replay_checks import check_states
@@ -74,7 +74,10 @@ class SagaDriver:
         self.keys = []  # the idempotency key of each of those writes
         self.executions = {}  # ended ones too
         self.dispatched = {}  # attempt key -> task
-        self.registry = {**LEVEL1, "write": StepType("write", (), "write", self._write, needs_data=False)}
+        self.registry = {
+            **V1_STEP_TYPES,
+            "write": StepType("write", (), "write", self._write, needs_data=False),
+        }
         self._plans = {}
         self._recordings = Recordings()
         self._moves = []

@@ -145,7 +145,7 @@ async def test_an_approval_is_decided_by_the_name_in_the_list(
     async with node.client("root", "admins") as root:
         ids = [(await root.start(workflow(approvers=["ann", "bob"], needed=2))).id for _ in range(2)]
     for id in ids:
-        await until(lambda id=id: waits(node.level2, id))
+        await until(lambda id=id: waits(node.v2, id))
     _, out, _ = await asked_by("ann/operators", "decisions")
     lines = [line.split("\t") for line in out.splitlines()]
     assert [(line[0], line[1]) for line in lines] == [
@@ -481,7 +481,7 @@ async def test_an_approval_form_is_shown_and_submitted(
 ) -> None:
     async with node.client("root", "admins") as root:
         id = (await root.start(workflow(**APPROVAL_DATA))).id
-    await until(lambda: waits(node.level2, id))
+    await until(lambda: waits(node.v2, id))
     listed = (await asked_by("ann/operators", "decisions")).out
     assert listed.split("\t")[:2] == [f"{id}/boss", "an execution: Refund \\u202e120?"]
     _, out, err = await asked_by("ann/operators", "decisions", "show", f"{id}/boss")
@@ -516,7 +516,7 @@ async def test_an_approval_supports_clarification_replies_and_delegation(
 ) -> None:
     async with node.client("art", "authors") as art:
         id = f"{(await art.start(workflow(**APPROVAL_DATA))).id}/boss"
-    await until(lambda: waits(node.level2, id.removesuffix("/boss")))
+    await until(lambda: waits(node.v2, id.removesuffix("/boss")))
     assert (await asked_by("ann/operators", "decisions", "ask-back", id, "Insured?")).status == 0
     assert (await asked_by("art/authors", "decisions")).out.rpartition("\t")[2] == transcribed()
     assert (await asked_by("art/authors", "decisions", "reply", id, "No.")).status == 0

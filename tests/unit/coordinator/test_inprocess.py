@@ -12,7 +12,7 @@ from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
 from node.features import schema
 from node.language.messages import SegmentResult, Task
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.unit.coordinator.plans import failed
 
 
@@ -22,7 +22,7 @@ async def test_a_hanging_write_delays_the_end_of_a_failed_run_only_briefly(
     monkeypatch.setattr(inprocess, "WRITES_END_S", 0.05)
     post = {"method": "POST", "url": "http://example.com"}
     steps = [{"id": name, "type": "http", "data": post} for name in ("fails", "hangs")]
-    compiled = language_compiler(LEVEL1)(json.dumps({"language": 2, "nodes": steps}).encode())
+    compiled = language_compiler(V1_STEP_TYPES)(json.dumps({"language": 2, "nodes": steps}).encode())
 
     async def run(task: Task) -> SegmentResult:
         if task.segment == 1:

@@ -14,7 +14,7 @@ from typing import Final
 from node.language.catalogue.functions import describe_functions as described_functions
 from node.language.catalogue.steps import ENTRIES, GROUPS, field_doc_of
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.shapes import KINDS, DataField, StepShape
 from node.language.v2.step_types import SHAPES
 
@@ -79,7 +79,7 @@ def _field(type_name: str, field: DataField, shape: StepShape) -> str:
 def level1() -> str:
     """Return the table of the step types of language version 1."""
     lines = ["| type | does | fields (**bold**: required) | effect |", "| --- | --- | --- | --- |"]
-    for name, step_type in LEVEL1.items():
+    for name, step_type in V1_STEP_TYPES.items():
         does = _cell(ENTRIES[name].for_version(1).does)
         lines.append(f"| `{name}` | {does} | {_level1_fields(step_type)} | {step_type.effect} |")
     return "\n".join(lines) + "\n"

@@ -17,12 +17,12 @@ from node.language.loading.source import read_source
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.step_types import SHAPES
 from node.language.values import from_json, to_json
-from tests.support.rigs.language_v2_rig import level2, output
+from tests.support.rigs.language_v2_rig import output, v2
 from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
 
 TEXT = "\n".join(page.read_text() for page in PAGES)
@@ -93,17 +93,17 @@ def test_the_result_of_every_type_is_described() -> None:
 
 @pytest.mark.parametrize("snippet", SNIPPETS, ids=lambda snippet: snippet.payload["nodes"][-1]["id"])
 async def test_a_snippet_does_what_the_document_says(snippet: Snippet) -> None:
-    plan = compile_plan(load(snippet.payload, registry={**LEVEL1, **OWN}))
+    plan = compile_plan(load(snippet.payload, registry={**V1_STEP_TYPES, **OWN}))
     if snippet.kind == "loads":
         return
     marker = _MARKER.fullmatch(snippet.marker)
     assert marker is not None, snippet.marker
     inputs = json.loads(marker["inputs"] or "{}")
-    if plan.level == 1:
+    if plan.language_version == 1:
         result = run_local(plan, {name: from_json(value) for name, value in inputs.items()})
         failed, got = result.error, to_json(result.final_output)
     else:
-        async with level2() as node:
+        async with v2() as node:
             view = await node.start(snippet.payload, inputs)
             if marker["signal"]:
                 value = codec.encode(from_json(json.loads(marker["payload"])))

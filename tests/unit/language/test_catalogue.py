@@ -17,11 +17,11 @@ from node.language.catalogue.functions import describe_functions
 from node.language.catalogue.steps import ENTRIES, GROUPS, describe_builtin_types
 from node.language.schema import workflow_schema
 from node.language.steps.base import HttpRequest, HttpResponse, Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.functions import FUNCTIONS
 from node.language.v2.step_types import SHAPES
 from node.language.values import from_json
-from tests.support.rigs.language_v2_rig import level2, results
+from tests.support.rigs.language_v2_rig import results, v2
 
 
 def test_documented_arguments_match_each_function() -> None:
@@ -82,7 +82,7 @@ async def run_example(name: str, level: int, data: Any) -> ExecutionView:
     own = {"add_tax": StepType("add_tax", (), "pure", add_tax, needs_data=False)}
     if name == "delay":
         data = {**data, "duration": "1ms"}
-    async with level2(http=shop, step_types=own) as node:
+    async with v2(http=shop, step_types=own) as node:
         invoice = {"id": "text", "type": "text_input", "data": {"text": "invoice {{ inputs.order }}"}}
         await node.register("invoice", {"language": 2, "nodes": [invoice]})
         view = await node.start(example_workflow(name, level, data))
@@ -103,7 +103,7 @@ def part_of(whole: Any, like: Any) -> Any:
 
 
 def test_every_type_of_both_levels_is_in_the_catalogue_once() -> None:
-    assert sorted(name for group in GROUPS.values() for name in group) == sorted({*LEVEL1, *SHAPES})
+    assert sorted(name for group in GROUPS.values() for name in group) == sorted({*V1_STEP_TYPES, *SHAPES})
 
 
 @pytest.mark.parametrize(("name", "level"), AT_LEVELS)
@@ -156,7 +156,9 @@ def test_a_new_step_is_accepted_before_a_write_unless_it_needs_a_target_or_other
 
 def test_exactly_the_existing_fields_are_documented() -> None:
     for name, entry in ENTRIES.items():
-        fields = {field.name for table in (LEVEL1, SHAPES) if name in table for field in table[name].fields}
+        fields = {
+            field.name for table in (V1_STEP_TYPES, SHAPES) if name in table for field in table[name].fields
+        }
         assert {*entry.fields, *entry.for_version(1).fields} == fields, name
 
 

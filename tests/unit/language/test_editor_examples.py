@@ -12,7 +12,7 @@ from node.authorization.caller import Caller, acting_as
 from node.coordinator.payload_validation import check_payload
 from node.language import codec
 from node.language.values import from_json
-from tests.support.rigs.language_v2_rig import level2, output
+from tests.support.rigs.language_v2_rig import output, v2
 
 FOLDER = Path(__file__).parents[3] / "web" / "src" / "pages" / "editor" / "steps" / "examples"
 GIVES = {
@@ -31,7 +31,7 @@ async def test_an_example_has_no_warning_and_runs_with_its_samples(path: Path) -
     report = check_payload(path.read_text())
     assert (report.problems, report.warnings) == ((), ())
     inputs = workflow["_samples"]["inputs"] | ({"patience": "1ms"} if path.stem == "waiting" else {})
-    async with level2() as node:
+    async with v2() as node:
         view = await node.start(workflow, inputs)
         if path.stem == "refund":
             with acting_as(Caller("local:ann", "default", "operator", "local")):

@@ -20,7 +20,7 @@ from node.language.messages import Task
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_local, run_local_async, run_segment, run_segment_now
 from node.language.steps.base import RunState, Services, Settings, StepType, Suspend
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.transcripts import transcribed
 
 
@@ -36,7 +36,7 @@ def chain(*nodes: dict[str, Any]) -> dict[str, Any]:
 
 
 def define(payload: dict[str, Any], **types: StepType) -> Definition:
-    return load(payload, registry={**LEVEL1, **types})
+    return load(payload, registry={**V1_STEP_TYPES, **types})
 
 
 def custom(name: str, run: Any, effect: str = "write", **more: Any) -> StepType:

@@ -11,7 +11,7 @@ from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.runtime.executor import run_local
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.lint.fields import _FIELD_PRECEDENCE
 from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
@@ -139,7 +139,7 @@ GUARDS_AND_LOOPS = {
 
 @pytest.mark.parametrize(
     ("level", "kind"),
-    [(1, kind) for kind in sorted(set(LEVEL1) - ELSEWHERE)]
+    [(1, kind) for kind in sorted(set(V1_STEP_TYPES) - ELSEWHERE)]
     + [
         (2, kind)
         for kind in sorted(
@@ -148,7 +148,7 @@ GUARDS_AND_LOOPS = {
     ],
 )
 def test_a_step_without_an_edge_is_flagged_as_failing_exactly_if_it_fails(level: int, kind: str) -> None:
-    names = [field.name for field in (LEVEL1[kind] if level == 1 else SHAPES[kind]).fields]
+    names = [field.name for field in (V1_STEP_TYPES[kind] if level == 1 else SHAPES[kind]).fields]
     data = {name: FIELDS[name] for name in names if name in FIELDS}
     plan = compile_plan(load({"language": level, "nodes": [node("s", kind, **data)]}))
     error = run_local(plan).error

@@ -18,7 +18,7 @@ from node.errors import RequestInvalid
 from node.language.loading.loader import LoadError, load
 from node.language.plan import compile_plan
 from node.language.policies.node_labels import placeholder_step_type
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.capabilities import WorkerCapabilities
 from tests.support.findings import findings_of
 from tests.transcripts import transcribed
@@ -79,7 +79,9 @@ def test_a_leader_without_the_code_derives_the_same_plan_as_a_node_with_it(level
         text = chain(level, *steps)
         compiled = language_compiler()(text)
         for effect in EFFECTS:
-            there = compile_plan(load(text, registry={**LEVEL1, "own": placeholder_step_type("own", effect)}))
+            there = compile_plan(
+                load(text, registry={**V1_STEP_TYPES, "own": placeholder_step_type("own", effect)})
+            )
             assert (
                 with_declared_effects(compiled.control, compiled.python_steps, [node(effect)])
                 == there.control()

@@ -33,7 +33,7 @@ from node.language.policies.node_labels import placeholder_step_type
 from node.language.runtime.executor import LocalRunResult, run_local
 from node.language.schema import with_custom_types, workflow_schema
 from node.language.steps.base import Services, Step
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.worker.capabilities import WorkerCapabilities
 from node.worker.python_steps.user_steps import adapt
 from tests.support.samples.package_descriptions import acme, one_step, query, querying
@@ -90,7 +90,7 @@ def test_a_version_that_is_left_out_is_the_newest_and_part_of_the_hash() -> None
 def test_leaders_and_runners_make_the_same_plan_of_what_is_stored(text: str) -> None:
     first = loaded(text)
     assert pins_in(first.canonical) == ("acme==1.10.0",)
-    at_runner = load(first.canonical, registry={**LEVEL1, **step_types_of(SHELF["acme==1.10.0"])})
+    at_runner = load(first.canonical, registry={**V1_STEP_TYPES, **step_types_of(SHELF["acme==1.10.0"])})
     for again in (at_runner, loaded(first.canonical)):
         assert compile_plan(again).control() == compile_plan(first).control()
 
@@ -119,7 +119,7 @@ def test_a_wrong_pin_is_refused_with_what_to_do(pins: Any, said: Transcribed) ->
 
 
 def test_a_loaded_module_type_wins_unless_the_package_is_pinned() -> None:
-    registry = {**LEVEL1, "acme.shout": placeholder_step_type("acme.shout", "pure")}
+    registry = {**V1_STEP_TYPES, "acme.shout": placeholder_step_type("acme.shout", "pure")}
     assert not loaded(one_step("acme.shout"), registry=registry).packages
     assert loaded(one_step("acme.shout") | {"packages": {"acme": "1.9.0"}}, registry=registry).packages
 
@@ -157,7 +157,7 @@ def test_pure_steps_of_one_package_share_a_segment(level: int, segments: str) ->
     other = PackageDescription(
         name="other", version="1", steps={"other.shout": steps["acme.shout"], "other.look": look}
     )
-    registry = {**LEVEL1, "own.pure": placeholder_step_type("own.pure", "pure")}
+    registry = {**V1_STEP_TYPES, "own.pure": placeholder_step_type("own.pure", "pure")}
     workflow = chain_of(level, segments.replace("|", ""))
     plan = compile_plan(load(workflow, registry=registry, packages=PackageCatalog([acme(), other])))
     found = [" ".join(plan.steps[at].type for at in each.steps) for each in plan.segments]

@@ -13,7 +13,7 @@ from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.schema import workflow_schema
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
 
@@ -24,7 +24,7 @@ OWN = {"resize_image": StepType("resize_image", (), "write", lambda *_: None, ne
 
 def loads(payload: Any) -> bool:
     try:
-        load(json.dumps(payload), registry={**LEVEL1, **OWN})
+        load(json.dumps(payload), registry={**V1_STEP_TYPES, **OWN})
     except LoadError:
         return False
     return True

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from node.language.analysis.renamer import with_steps_renamed
 from node.language.loading.loader import load
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.shapes import DataField
@@ -138,7 +138,7 @@ def test_every_field_that_can_name_a_step_follows(kind: str, field: DataField) -
     workflow = {"language": 2, "nodes": nodes}
 
     def named(workflow: Any) -> set[str]:
-        found = load(workflow, registry={**LEVEL1, **OWN}).steps[1].data
+        found = load(workflow, registry={**V1_STEP_TYPES, **OWN}).steps[1].data
         assert isinstance(found, StepData)
         return {name for expression in found.expressions for name in expression.nodes}
 

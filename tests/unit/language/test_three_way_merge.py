@@ -79,7 +79,7 @@ def test_a_conflict_keeps_ours_and_merges_the_rest() -> None:
 
 
 SETS = {"type": "variable", "data": {"var_name": "v", "var_op": "set"}}
-LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
+V1_STEP_TYPES, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
 
 
 @pytest.mark.parametrize(
@@ -89,9 +89,9 @@ LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
         (flow("ab"), flow("a"), flow("abc", "bc"), "b", transcribed("b -> c")),
         (flow("ab"), flow("a"), flow("ab", a=expression_data("node['b'] + 1")), "a", transcribed("step b")),
         (
-            flow("ab", "", LEVEL1),
-            flow("a", "", LEVEL1),
-            flow("ab", "", LEVEL1, a=expression_data("node.b")),
+            flow("ab", "", V1_STEP_TYPES),
+            flow("a", "", V1_STEP_TYPES),
+            flow("ab", "", V1_STEP_TYPES, a=expression_data("node.b")),
             "a",
             transcribed("step b"),
         ),
@@ -118,7 +118,7 @@ LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
         (flow("abs", "as bs"), flow("as", "as"), flow("bs", "bs"), "s", transcribed()),
         (flow("abcd", "ab"), flow("abcd", "ac"), flow("abcd", "ad"), "a", transcribed("a -> b")),
         (flow("a"), flow("a", a={"type": "map"}), flow("a", a=expression_data("input")), "a", transcribed()),
-        (flow("a", "", LEVEL1), flow("a"), flow("ab", "", LEVEL1), "b", transcribed("1")),
+        (flow("a", "", V1_STEP_TYPES), flow("a"), flow("ab", "", V1_STEP_TYPES), "b", transcribed("1")),
         (
             flow("a", a=SETS),
             flow("a"),

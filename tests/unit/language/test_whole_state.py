@@ -8,7 +8,7 @@ import pytest
 
 from node.language.loading.loader import load
 from node.language.steps.base import RunState, Services
-from node.language.v2.step_types import LEVEL2
+from node.language.v2.step_types import V2_STEP_TYPES
 from node.language.v2.steps.expression_steps import scope_of
 from tests.support.rigs.classified_data import flow, step
 
@@ -25,6 +25,6 @@ def test_the_state_can_be_stored_inside_itself(whole: str, kind: str, data: dict
     (setter,) = load(flow(step("set", kind, **data))).steps
     state, services = RunState(), Services()
     before = scope_of([], state, services).names[whole]
-    LEVEL2[kind].run(setter, [before], state, services)
+    V2_STEP_TYPES[kind].run(setter, [before], state, services)
     assert (before, list(getattr(state, whole))) == ({}, ["a"])
     assert state.encode()

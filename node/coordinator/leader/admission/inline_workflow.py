@@ -42,7 +42,7 @@ class InlineWorkflows:
                 return found
         if not own:
             return own, None
-        has_rules = request.by is not None and request.by.asks
+        has_rules = request.by is not None and request.by.permission
         if own.endswith(DRAFT_SUFFIX) or (has_rules and self._authorizer.mentions_workflow(tenant, own)):
             return own + INLINE_SUFFIX, None
         if key_of(tenant, own) not in state.workflows:

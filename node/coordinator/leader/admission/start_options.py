@@ -86,7 +86,7 @@ class StartOptionResolver:
         # For a trigger, `DeferredStarts` checks the owner instead.
         if (
             by
-            and by.asks
+            and by.permission
             and request.starter is None
             and (permission := _PERMISSIONS.get(options.on_conflict))
         ):
@@ -130,7 +130,7 @@ class StartOptionResolver:
             return "another execution holds the business key, and the trigger's `on_conflict` is `reject`"
         if (
             by is not None
-            and by.asks
+            and by.permission
             and self._authorizer.verdict(by, Permission.READ, thing).answer != "yes"
         ):
             return "another execution holds the business key; set on_conflict to `queue` to start after it"

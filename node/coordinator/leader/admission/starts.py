@@ -332,7 +332,7 @@ class StartHandler:
                 self._inline_workflows.check_keys(request, compiled)
             if compiled.written.paths or compiled.written.problems:
                 self._guard.check_definition(self._replica.state, request.tenant, workflow_id, compiled)
-            if request.by is not None and request.by.asks:
+            if request.by is not None and request.by.permission:
                 self._authorizer.check_sub_workflows(request.by, "", compiled)
                 check_analytics_access(self._authorizer, request.by, compiled)
         elif request.workflow_id is not None:

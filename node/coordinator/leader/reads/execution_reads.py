@@ -129,7 +129,7 @@ class ExecutionReader:
             return
         if caller.tenant != x.tenant:
             raise _not_found(x.id)
-        if not caller.asks:  # The tenant has no access rules.
+        if not caller.permission:  # The tenant has no access rules.
             return
         try:
             self._authorizer.check_workflow(x.workflow_id)
@@ -144,7 +144,7 @@ class ExecutionReader:
             and caller.method != RECOVERY
             and self._authorizer.has_rules_or_grants(caller.tenant)
         ):
-            caller = replace(caller, asks=Permission.READ.value)
+            caller = replace(caller, permission=Permission.READ.value)
         with acting_as(caller):
             self._check_access(x)
 

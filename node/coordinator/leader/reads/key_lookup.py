@@ -68,4 +68,4 @@ def _is_visible(leader: Coordinator, workflow: str) -> bool:
         leader.authorizer.check(thing)
     except NotFound:
         return False
-    return bool(caller.asks)
+    return bool(caller.permission)

@@ -32,8 +32,8 @@ def delay_report(state: State, ready: ReadyAttempt) -> c.Completed | None:
         or x.is_migrating
         # A person or a migration may have supplied the step's result or input.
         or x.migrated is not None
-        or x.brought is not None
-        or ready.scope.brought
+        or x.inherited is not None
+        or ready.scope.inherited
         or attempt.stop is not None
         or attempt.edited is not None
         or state.paused_queues
@@ -47,7 +47,7 @@ def delay_report(state: State, ready: ReadyAttempt) -> c.Completed | None:
 def _constant_delays(definition: StoredDefinition) -> dict[int, float]:
     """Return the duration of each segment that has no policy and starts with a constant, positive delay."""
     plan, found = definition.plan, dict[int, float]()
-    if plan.level == 1 or plan.is_test_run or "delay" not in plan.step_types:
+    if plan.language_version == 1 or plan.is_test_run or "delay" not in plan.step_types:
         return found
     data = data_of_steps(definition.payload)
     for segment in plan.segments:

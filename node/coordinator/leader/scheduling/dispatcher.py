@@ -642,7 +642,9 @@ class Dispatcher:
         """Build the task frame that is sent to the worker. `early` is as in `task_for`."""
         x, program, segment = ready.execution, ready.program, ready.attempt.segment
         deadline = program.timeouts[segment]
-        if x.deadline and program.level == 1:  # A `deadline` of version 2 lets running writes finish.
+        if (
+            x.deadline and program.language_version == 1
+        ):  # A `deadline` of version 2 lets running writes finish.
             left = max(x.deadline - now, 0.0) + self._settings.deadline_grace_s
             deadline = left if deadline is None else min(deadline, left)
         effect: Effect = program.segments[segment].effect  # type: ignore[assignment]

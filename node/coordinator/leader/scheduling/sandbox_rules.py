@@ -9,12 +9,12 @@ from node.coordinator.state.auth.rbac import ALL, RbacTables
 from node.coordinator.state.effects import ReadyAttempt
 from node.language.messages import ControlPlan, SegmentPlan
 from node.language.mocks.provided_results import TEST_RUN_TYPES
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.step_types import SHAPES
 from node.language.v2.steps.code import CODE
 
 _BUILT_IN: Final = {
-    1: frozenset({*LEVEL1, *TEST_RUN_TYPES}),
+    1: frozenset({*V1_STEP_TYPES, *TEST_RUN_TYPES}),
     2: frozenset({*SHAPES, *TEST_RUN_TYPES} - {"task", CODE}),
 }
 
@@ -26,7 +26,7 @@ def is_python(step_type: str, level: int) -> bool:
 
 def has_python(plan: ControlPlan, segment: SegmentPlan) -> bool:
     """Return whether any step of the segment runs a user's function."""
-    return not _BUILT_IN[plan.level].issuperset(map(plan.step_types.__getitem__, segment.steps))
+    return not _BUILT_IN[plan.language_version].issuperset(map(plan.step_types.__getitem__, segment.steps))
 
 
 class StepRuleCache:

@@ -1,7 +1,8 @@
 """Authorizes callers against the access rules and grants in this replica's state.
 
 If a tenant has no rules or grants, the role check in node/api/server.py is the only one. Otherwise the request carries
-the permission that it needs (`Caller.asks`), and any code that looks up a resource for it checks that permission here.
+the permission that it needs (`Caller.permission`), and any code that looks up a resource for it
+checks that permission here.
 An execution is checked through its workflow.
 """
 
@@ -290,13 +291,13 @@ class Authorizer:
         the request uses in addition to that of its route. For that one, it is enough that no rule forbids it.
         """
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return
-        verdict = self.context_for(caller).verdict(also or caller.asks, thing)
+        verdict = self.context_for(caller).verdict(also or caller.permission, thing)
         if verdict.answer != "yes" and (also is None or is_barred(verdict)):
             if thing.kind == "Workflow" and verdict.max_age_s is None and not self.may_read(thing):
                 raise NotFound(f"there is no {thing}")
-            raise_denied(caller, also or Permission(caller.asks), thing, verdict)
+            raise_denied(caller, also or Permission(caller.permission), thing, verdict)
 
     def check_without_urgent_grants(self, thing: PolicyResource) -> None:
         """Authorize a rule change like `check`, but ignore grants that came from an urgent request.
@@ -304,7 +305,7 @@ class Authorizer:
         Otherwise the caller could lock out the approvers who have yet to review that request.
         """
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return
         index, grants = (
             self._current_index(),
@@ -319,16 +320,16 @@ class Authorizer:
             wall=self._clock.wall(),
             on_cached=index.count_cached,
         )
-        if (verdict := context.verdict(caller.asks, thing)).answer != "yes":
-            raise_denied(caller, Permission(caller.asks), thing, verdict)
+        if (verdict := context.verdict(caller.permission, thing)).answer != "yes":
+            raise_denied(caller, Permission(caller.permission), thing, verdict)
 
     def check_workflow(self, workflow_id: str, *, also: Permission | None = None) -> None:
         """Authorize the current request on a workflow or one of its executions. Raises like `check`."""
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return
         thing = workflow_of(workflow_id)
-        if not self.is_known_to_permit(caller, also or caller.asks, thing):
+        if not self.is_known_to_permit(caller, also or caller.permission, thing):
             self.check(thing, also=also)
 
     def check_intervention(self, workflow_id: str) -> None:
@@ -337,7 +338,7 @@ class Authorizer:
         The rules are evaluated again with `context.intervention` set. Raises Forbidden or AgreementNeeded.
         """
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return
         thing = workflow_of(workflow_id)
         verdict = self.verdict(replace(caller, intervenes=True), Permission.OPERATE, thing)
@@ -371,9 +372,9 @@ class Authorizer:
         The predicate may be called from any thread. Raises LoginTooOld instead of silently hiding everything.
         """
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return None
-        context, permission = self.context_for(caller), caller.asks
+        context, permission = self.context_for(caller), caller.permission
         if (some := context.verdict(permission, SOME)).max_age_s is not None:
             raise login_too_old_error(caller, some)
         # A change waits for its approval when it is made.
@@ -386,9 +387,11 @@ class Authorizer:
         """
         caller = current_caller()
         rights = self._state().rights
-        if caller is None or not (caller.asks or (caller.everywhere and (rights.texts or rights.grants))):
+        if caller is None or not (
+            caller.permission or (caller.everywhere and (rights.texts or rights.grants))
+        ):
             return None
-        permission = Permission(caller.asks or Permission.READ)
+        permission = Permission(caller.permission or Permission.READ)
         contexts: dict[str, AuthorizationContext] = {}
 
         def is_visible(tenant: str, id: str) -> bool:
@@ -403,7 +406,7 @@ class Authorizer:
         caller = current_caller()
         if caller is None:
             return True
-        if not caller.asks:
+        if not caller.permission:
             return permits(caller, permission)
         return self.verdict(caller, permission, thing).answer == "yes"
 
@@ -413,7 +416,7 @@ class Authorizer:
         With `or_wait`, a required approval raises AgreementNeeded.
         """
         caller = current_caller()
-        if caller is None or not caller.asks:
+        if caller is None or not caller.permission:
             return True
         thing = workflow_of(workflow_id)
         verdict = self.verdict(caller, Permission.START, thing)

@@ -120,7 +120,7 @@ class WorkflowRegistry:
         check_packages_usable(self._replica.state, own_tenant(), compiled)
         if (
             self._replica.state.level >= PACKAGES_LEVEL
-            and compiled.control.level == 1
+            and compiled.control.language_version == 1
             and b'"packages"' in compiled.payload
         ):
             for pin in await self._definition_cache.offload(
@@ -131,7 +131,7 @@ class WorkflowRegistry:
         await self._replica.state.extensions.only(ValueGuard).check_registration(
             self._replica.state, self._signal_cipher.encryption, workflow_id, compiled
         )
-        if caller is not None and caller.asks:
+        if caller is not None and caller.permission:
             self._authorizer.check_sub_workflows(caller, workflow_id, compiled)
             check_analytics_access(self._authorizer, caller, compiled)
         self._dependents.check_id_is_free(own_tenant(), workflow_id)

@@ -62,10 +62,10 @@ def task_for(
     if needs or attempt.edited is not None:
         inputs, item = inputs_of(ready)
     has_state = program.segments[segment].shared_state
-    if x.migrated is not None or x.brought is not None or scope.brought:
+    if x.migrated is not None or x.inherited is not None or scope.inherited:
         given = program.step_sets[segment].intersection(steps_given(x, scope, segment))
         inputs |= {step: scope.outputs[step] for step in sorted(given) if step in scope.outputs}
-        has_state = has_state or program.level == 1
+        has_state = has_state or program.language_version == 1
     stops = None
     if attempt.stop is not None and (attempt.stop.inputs or attempt.stop.results):
         stops, values = _supplied_values(program, attempt.stop)

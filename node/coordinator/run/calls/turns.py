@@ -213,7 +213,7 @@ def _start_call(t: Transition, x: Execution, program: Program, history: CallHist
     phases[program.local[segment]] = SegmentPhase.UNRESOLVED
     scope = LoopBody(body, path, phases, 1, {}, {}, {}, item, item_keys=call.keys)
     if history.timers_left and number in history.timers_left:
-        scope.brought = {segment: InheritedProgress(left_s=history.timers_left.pop(number))}
+        scope.inherited = {segment: InheritedProgress(left_s=history.timers_left.pop(number))}
     if x.scopes is None:
         x.scopes = {}
     x.scopes[body, path] = scope

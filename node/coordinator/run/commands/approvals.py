@@ -20,7 +20,6 @@ from node.coordinator.state.executions.approval_request import (
 )
 from node.coordinator.state.executions.execution import Stage
 from node.coordinator.state.executions.scopes import scope_at
-from node.schema.feature_levels import APPROVAL_FORMS_LEVEL
 
 _OPERATIONS: Final = {
     DELEGATED: "handOnQuestion",
@@ -36,7 +35,6 @@ class PostApprovalMessage(Command, frozen=True, tag=39):
     `key` is an idempotency key.
     """
 
-    feature_level = APPROVAL_FORMS_LEVEL
     tenant_from = ("id", "execution")
     id: str
     step: str

@@ -23,7 +23,6 @@ from node.coordinator.state.auth.target_versions import void_reason
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.effects import CommandRefused, CommandResponse
 from node.coordinator.state.refusal import Refusal
-from node.schema.feature_levels import CHANGE_REQUESTS_LEVEL
 
 
 class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
@@ -33,7 +32,6 @@ class ClaimChangeRequest(InternalCommand, frozen=True, tag=153):
     has no commands.
     """
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     carrier: str = ""

@@ -31,7 +31,6 @@ from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import is_attached, is_compensated, scope_at
 from node.coordinator.state.state import State, StoredDefinition
 from node.language import codec
-from node.schema.feature_levels import LEVEL_0_23
 
 Waiting = tuple[Execution, Program, Scope, Attempt]
 
@@ -45,7 +44,6 @@ class ContinueChild(InternalCommand, frozen=True, tag=43):
     is empty because the child was running again.
     """
 
-    feature_level = LEVEL_0_23
     tenant_from = ("child.parent_id", "execution")
     child: EndedChild
     record: bytes = b""

@@ -100,7 +100,7 @@ class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
             events[count] = replace(events[count], at=self.event_at)
         if t.recorder.reporting is not None:
             t.recorder.reporting = None
-            x.told += 1
+            x.journaled_reports += 1
         return None
 
 
@@ -374,8 +374,6 @@ class Signal(Command, frozen=True, tag=8):
 
 class SignalByKey(Signal, frozen=True, tag=510):
     """Deliver a signal that was sent to a business key. Its idempotency key applies to all executions of that key."""
-
-    feature_level = LEVEL_0_23
 
     def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)

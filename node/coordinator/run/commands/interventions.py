@@ -19,7 +19,6 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.audit.audit_records import AuditRecord
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.effects import CommandResponse
-from node.schema.feature_levels import LEVEL_0_23
 
 InterventionKind = Literal["edited_input", "supplied_result", "skip", "purge", "changed_fork", "migration"]
 Wrapped = (
@@ -55,7 +54,6 @@ class Intervene(Command, frozen=True, tag=485):
     records omit the execution of a dead letter and the changes of a fork, and call the skip of a failed step a retry.
     """
 
-    feature_level = LEVEL_0_23
     command: Wrapped
     about: str
 

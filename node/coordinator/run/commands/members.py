@@ -126,8 +126,6 @@ class MemberDown(InternalCommand, frozen=True, tag=18):
 class CountNodeTime(InternalCommand, frozen=True, tag=380):
     """Add the time since the last count to the uptime of the members that are up."""
 
-    feature_level = COST_LEVEL
-
     def apply(self, t: Transition) -> CommandResponse:
         _count_node_time(t)
         return None
@@ -157,7 +155,6 @@ class DrainMemberWithin(Command, frozen=True, tag=395):
     (node/coordinator/leader/workers/drain_deadlines.py).
     """
 
-    feature_level = COST_LEVEL
     id: str
     within_s: float
 

@@ -52,7 +52,7 @@ from node.coordinator.state.executions.key_index import business_key_of
 from node.coordinator.state.executions.program import Program
 from node.coordinator.state.executions.scopes import scope_at, times_migrated, values_of
 from node.language.messages import NewDataKey, StepError
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RECORDING_LEVEL, RESUMABLE_LOOPS_LEVEL
+from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24, RESUMABLE_LOOPS_LEVEL
 
 
 class _OperatorCommand(Command, frozen=True):
@@ -344,7 +344,6 @@ class ForkAt(Fork, frozen=True, tag=396):
     node/features/debugging/recordings/forks/ builds the record. If `at` is None, the record is that of a plain `Fork`.
     """
 
-    feature_level = RECORDING_LEVEL
     at: int | None = None
     is_paused: bool = False
     kept: int = 0  # number of inherited results, for the history

@@ -11,7 +11,7 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
 from node.coordinator.state.retention_rules import unretained_payloads
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.references import PayloadManifest, split_hashes
 
 _MOVED_KEEP_S: Final = 3600.0
@@ -43,7 +43,6 @@ class PinMovedPayload(InternalCommand, frozen=True, tag=575):
     The result is empty unless the payload is already stored.
     """
 
-    feature_level = LEVEL_0_23
     tenant: str
     size: int
     head: int

@@ -27,7 +27,7 @@ from node.coordinator.state.executions.retry_state import Finding, RetryState, p
 from node.coordinator.state.executions.saga import PERSON
 from node.coordinator.state.executions.scopes import scope_at
 from node.language.messages import StepError
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 
 _NO_EFFECT: Final = "a person has confirmed that the write had no effect"
 
@@ -74,7 +74,6 @@ class ResolveWrite(Command, frozen=True, tag=44):
     Below feature level 21, only a write that a cleanup waits for can be resolved.
     """
 
-    feature_level = LEVEL_0_23
     tenant_from = ("id", "execution")
     id: str
     step: str

@@ -12,7 +12,6 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.resources.vault import RowKind
 from node.language.messages import AttemptOccupancy
-from node.schema.feature_levels import COST_LEVEL, LEVEL_0_23
 
 
 class PutVaultRow(Command, frozen=True, tag=70):
@@ -55,7 +54,6 @@ class DeleteSecret(Command, frozen=True, tag=71):
 class StorePrincipal(InternalCommand, frozen=True, tag=490):
     """Store the role and groups with which a user from outside the cluster has changed something."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     subject: str
     principal: Principal
@@ -68,7 +66,6 @@ class StorePrincipal(InternalCommand, frozen=True, tag=490):
 class CountDroppedAttempt(InternalCommand, frozen=True, tag=379):
     """Count the resources of an attempt whose report was fenced because it was terminated or skipped while running."""
 
-    feature_level = COST_LEVEL
     tenant: str
     workflow_id: str
     held: AttemptOccupancy

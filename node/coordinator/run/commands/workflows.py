@@ -241,7 +241,6 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
 class DropVersions(InternalCommand, frozen=True, tag=300):
     """Delete these versions, unless a label needs them by now."""
 
-    feature_level = LABELS_LEVEL
     workflow_id: str
     numbers: list[int]
 

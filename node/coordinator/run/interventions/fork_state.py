@@ -23,10 +23,10 @@ def remaining_wait(t: Transition, scope: Scope, attempt: Attempt, wait: Wait) ->
     """Adjust a step's first wait in a fork: a relative wait gets the remaining time, an absolute one its
     old deadline.
     """
-    inherited = scope.brought.get(attempt.segment) if scope.brought else None
-    if scope.brought is None or inherited is None:
+    inherited = scope.inherited.get(attempt.segment) if scope.inherited else None
+    if scope.inherited is None or inherited is None:
         return wait
-    scope.brought[attempt.segment] = InheritedProgress(inherited.given)
+    scope.inherited[attempt.segment] = InheritedProgress(inherited.given)
     if inherited.expires_s is not None:
         attempt.expires = t.now + inherited.expires_s
     if wait.kind == "until" and inherited.until is not None:

@@ -146,7 +146,7 @@ def build_fork(
     if refusal := _saga_refusal(origin, program, segment, inherited, results):
         return refusal
     if (
-        program.level == 1
+        program.language_version == 1
         and inherited
         and any(s not in inherited and _is_settled(origin, program, s) for s in _root(program))
     ):
@@ -154,7 +154,12 @@ def build_fork(
             "in language version 1, steps share state that is stored only for the point where the execution failed: "
             "fork from there, or from the first step"
         )
-    if program.level == 1 and inherited and program.segments[segment].shared_state and origin.shared is None:
+    if (
+        program.language_version == 1
+        and inherited
+        and program.segments[segment].shared_state
+        and origin.shared is None
+    ):
         return "the shared state of the steps is no longer stored: fork from the first step"
     needs_state = _needs_state(origin, program, inherited, state_uses, inputs not in (None, origin.context))
     if isinstance(needs_state, str):
@@ -191,7 +196,7 @@ def build_fork(
         outputs=outputs,
         context=inputs if inputs is not None else origin.context,
         journal=journal,
-        shared=origin.shared if needs_state or (program.level == 1 and inherited) else None,
+        shared=origin.shared if needs_state or (program.language_version == 1 and inherited) else None,
         chosen=chosen or None,
         trace=trace,
         has_new_inputs=origin.has_new_inputs,

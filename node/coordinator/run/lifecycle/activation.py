@@ -172,7 +172,7 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     if x.migrated is not None:
         attempt.number += x.migrated.times << TRY_BITS
         scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
-    if scope.brought and segment in scope.brought:
+    if scope.inherited and segment in scope.inherited:
         open_inherited(t, x, program, scope, attempt)
         if t.observer is not None and attempt.edited is not None:
             t.observer.attempt_input_set(scope, attempt)
@@ -268,11 +268,11 @@ def resume_step(
 
 def open_inherited(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Open a segment's first attempt with the progress that the origin's attempt had."""
-    assert scope.brought, "it has an entry"
-    segment, inherited = attempt.segment, scope.brought[attempt.segment]
+    assert scope.inherited, "it has an entry"
+    segment, inherited = attempt.segment, scope.inherited[attempt.segment]
     attempt.failures, attempt.items_before = inherited.failures, inherited.items_before
     attempt.resume, attempt.edited = inherited.resume, inherited.edited  # their size is already counted
-    scope.brought[segment] = replace(
+    scope.inherited[segment] = replace(
         inherited, failures=0, backoff_s=None, resume=None, edited=None, items_before=0
     )
     if inherited.backoff_s is not None:

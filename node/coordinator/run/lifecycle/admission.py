@@ -183,7 +183,7 @@ def pass_gate(t: Transition, x: Execution, program: Program) -> None:
 
 def _skips_workflow_limits(state: State, x: Execution) -> bool:
     """Below feature level 20, a fork from a step ignores the limits of its workflow."""
-    return state.level < LEVEL_0_23 and x.origin is not None and x.brought is None
+    return state.level < LEVEL_0_23 and x.origin is not None and x.inherited is None
 
 
 def _apply_workflow_limits(t: Transition, x: Execution, program: Program) -> None:
@@ -264,7 +264,7 @@ def slots_in_use(state: State, key: SlotKey) -> int:
 
 def open_roots(t: Transition, x: Execution, program: Program) -> None:
     """Open the root scope of an execution that may begin."""
-    if x.brought is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
+    if x.inherited is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
         reopen(t, x, program, x)
         return
     for segment in program.roots[0]:

@@ -172,7 +172,7 @@ def record_end(
         None,
         duration_s(result),
         attempt.take_used(),
-        steps_left(x, program, scope, attempt.segment) if x.migrated is not None or scope.brought else None,
+        steps_left(x, program, scope, attempt.segment) if x.migrated is not None or scope.inherited else None,
         attempt.node,
         attempt.waits,
     )

@@ -238,7 +238,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         children.release(x.id, state.payloads)
     if not may_continue:
         x.shared = x.shared if may_be_reopened else None
-        x.kept = x.brought = None
+        x.kept = x.inherited = None
         x.signals = None
         x.signal_ids = None
     x.scopes = None
@@ -270,10 +270,10 @@ def expire_execution(t: Transition, x: Execution, program: Program) -> None:
         return
     duration = format_duration(round(x.timeout_s * 1e9))
     text = f"workflow execution timeout: exceeded {duration}"
-    if program.plan.level > 1 and program.plan.max_execution_time_s:
+    if program.plan.language_version > 1 and program.plan.max_execution_time_s:
         text = f"the execution did not end within its deadline of {duration}"
     error = StepError("timeout", text, None, retryable=False)
-    end_execution(t, x, program, "failed", error, at_once=program.plan.level == 1)
+    end_execution(t, x, program, "failed", error, at_once=program.plan.language_version == 1)
 
 
 def close_approval(
@@ -416,7 +416,7 @@ def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, erro
 
 def _execution_error(program: Program, error: StepError) -> StepError:
     """Return the execution's error for a step's failure. Language version 1 uses the original engine's wording."""
-    if program.level != 1 or error.node is None:
+    if program.language_version != 1 or error.node is None:
         return error
     prefix = f"error executing node {error.node}: "
     if error.message.startswith(prefix):

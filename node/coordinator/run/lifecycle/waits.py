@@ -59,7 +59,7 @@ def begin_wait(
     attempt.signal = ""
     attempt.number += 1  # a second report of the attempt that asked for the wait is stale
     text = wait.kind if wait.name is None else f"{wait.kind} {wait.name}"
-    if scope.brought:
+    if scope.inherited:
         wait = remaining_wait(t, scope, attempt, wait)
     start_step_timeout(t, program, attempt)
     if wait.kind in _KEYED_WAITS:
@@ -195,7 +195,7 @@ def fire_timer(t: Transition, x: Execution, program: Program, scope: Scope, atte
         return
     if stage == Stage.BACKOFF:
         derive_retry_state(t.state, x, program)
-        steps = steps_left(x, program, scope, attempt.segment) if scope.brought else None
+        steps = steps_left(x, program, scope, attempt.segment) if scope.inherited else None
         again = JournalEntry(
             EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, attempt.failures + 1, steps=steps
         )

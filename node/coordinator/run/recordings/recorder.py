@@ -98,9 +98,9 @@ class Recorder:
             self.record(x, SegmentDone(self.now, None, segment, tuple(result.outputs), *details))
 
     def _add(self, x: Execution, event: RecordedEvent) -> None:
-        if x.told:
-            self.fx.moves += ((x.recording, x.moves, JournaledReports(self.now, None, x.told)),)
-            x.moves, x.told = x.moves + 1, 0
+        if x.journaled_reports:
+            self.fx.moves += ((x.recording, x.moves, JournaledReports(self.now, None, x.journaled_reports)),)
+            x.moves, x.journaled_reports = x.moves + 1, 0
         self.fx.moves += ((x.recording, x.moves, event),)
         x.moves += 1
 
@@ -119,7 +119,7 @@ class Recorder:
             x.moves = 1
             self.fx.moves += ((x.number, 0, PlainStart(self.now, None, in_force.rules)),)
         else:
-            x.moves = x.told = 0
+            x.moves = x.journaled_reports = 0
             self.images[x.number] = x, 0, 0, False, inherited
 
     def record_lookup[A](

@@ -80,8 +80,8 @@ def save_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) ->
         scope.kept = scope.kept or {}
         scope.kept[attempt.segment] = progress
         attempt.resume, attempt.digest = None, b""
-    elif attempt.resume is not None and scope.brought and _has_inherited_child(t, x, scope, attempt):
-        scope.brought[attempt.segment] = replace(scope.brought[attempt.segment], resume=attempt.resume)
+    elif attempt.resume is not None and scope.inherited and _has_inherited_child(t, x, scope, attempt):
+        scope.inherited[attempt.segment] = replace(scope.inherited[attempt.segment], resume=attempt.resume)
         attempt.resume = None
     drop_resume(t, x, attempt)
 
@@ -91,7 +91,7 @@ def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Att
     program, segment = t.state.definitions[x.plan].program, attempt.segment
     return (
         t.state.level >= LEVEL_0_23
-        and segment in (scope.brought or ())
+        and segment in (scope.inherited or ())
         and program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow"
         and child_link(x, program, segment, scope.path) is None
         and (bool(x.ending) or is_doomed(x, program, scope))
@@ -155,7 +155,7 @@ def save_stopped_iteration(t: Transition, x: Execution, program: Program, scope:
 
 def has_progress(scope: LoopBody) -> bool:
     """Return whether the body has done anything that a retry need not, or must not, repeat."""
-    return bool(scope.doubts or scope.kept or scope.brought) or any(
+    return bool(scope.doubts or scope.kept or scope.inherited) or any(
         p & PHASE_MASK == SegmentPhase.DONE for p in scope.phases
     )
 

@@ -31,7 +31,11 @@ def register_compensation(
     They run only if the step has no `undo`.
     """
     has_undo = attempt.segment in program.undo_of
-    if scope.brought and attempt.segment in scope.brought and scope.brought[attempt.segment].has_taken_effect:
+    if (
+        scope.inherited
+        and attempt.segment in scope.inherited
+        and scope.inherited[attempt.segment].has_taken_effect
+    ):
         return
     if (has_undo or child) and scope.body not in program.handler_of:
         entry = _capture(x, program, scope, attempt, "" if has_undo else child)

@@ -311,7 +311,7 @@ class LoopBody(_ScopeBase, array_like=True):
     kept: dict[int, SavedLoopProgress] | None = None
     doubts: dict[int, str] | None = None
     is_summed: bool = False  # its successful steps leave no journal entries
-    brought: dict[int, InheritedProgress] | None = None  # by segment; from feature level 15 on
+    inherited: dict[int, InheritedProgress] | None = msgspec.field(default=None, name="brought")  # by segment
     loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
     item_keys: dict[str, str] | None = None  # its item's policy keys, by expression; from level 20 on
 
@@ -406,11 +406,11 @@ class Execution(_ScopeBase, array_like=True, kw_only=True, weakref=True):
     migrated: MigrationState | None = None
     recording: int = 0  # its number when first accepted; 0: not recorded. This and all below need level 15
     moves: int = 0  # number of events in its recording
-    told: int = 0  # reports since the last recorded event that the journal describes fully
+    # The reports since the last recorded event that the journal describes fully.
+    journaled_reports: int = msgspec.field(default=0, name="told")
     rules: int = 0  # checksum of the rules that were last recorded
-    brought: dict[int, InheritedProgress] | None = (
-        None  # by segment; None unless it is a fork that is admitted like a start
-    )
+    # By segment. None unless it is a fork that is admitted like a start.
+    inherited: dict[int, InheritedProgress] | None = msgspec.field(default=None, name="brought")
     has_new_inputs: bool = False  # `shared` was built from the different inputs of the fork's origin
     times_stopped: int = 0  # breakpoint stops, each of which raises an attempt number. From level 17 on
     retry_state: RetryState | None = None  # from feature level 20, like the next two fields

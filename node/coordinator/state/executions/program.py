@@ -121,9 +121,9 @@ class Program:
         "in_degree",
         "is_keyed",
         "keys",
+        "language_version",
         "last_steps",
         "last_types",
-        "level",
         "local",
         "loop_of",
         "needs",
@@ -164,7 +164,7 @@ class Program:
         Raises `ValueError` for an inconsistent plan. This catches a compiler bug before the plan enters the log.
         """
         self.plan: Final = plan
-        self.level: Final = plan.level
+        self.language_version: Final = plan.language_version
         self.segments: Final[tuple[SegmentPlan, ...]] = plan.segments
         self.bodies: Final[dict[int, BodyPlan]] = {body.index: body for body in plan.bodies}
         self.terminals: Final = plan.terminals
@@ -447,7 +447,7 @@ class Program:
         If there is no single value to edit, return the reason as a string.
         """
         plan = self.segments[segment]
-        if self.level == 1:
+        if self.language_version == 1:
             return "in language version 1, a step can read more than its input"
         if self.call_segments:
             return "its arguments come from a workflow function, and are part of the function's history"
@@ -473,7 +473,7 @@ class Program:
 
         This works for any step of a segment, because the runner substitutes the value.
         """
-        if self.level == 1:
+        if self.language_version == 1:
             return "in language version 1, a step can read more than its input"
         if self.call_segments:
             return "its arguments come from a workflow function, and are part of the function's history"

@@ -125,7 +125,7 @@ def steps_given(execution: Execution, scope: Scope, segment: int) -> tuple[int, 
     The result covers `segment`, and may include steps of other segments.
     """
     given = execution.migrated.given if execution.migrated is not None else ()
-    return given + scope.brought[segment].given if scope.brought and segment in scope.brought else given
+    return given + scope.inherited[segment].given if scope.inherited and segment in scope.inherited else given
 
 
 def steps_left(execution: Execution, program: Program, scope: Scope, segment: int) -> Steps | None:
@@ -179,7 +179,7 @@ def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
 
 
 def _saved_values(scope: Scope) -> Iterator[bytes]:
-    for inherited in scope.brought.values() if scope.brought else ():
+    for inherited in scope.inherited.values() if scope.inherited else ():
         yield from filter(None, (inherited.resume, inherited.edited))
     for progress in (scope.kept or {}).values():
         yield from filter(None, (*progress.results, *spawn_values(progress)))
@@ -215,7 +215,7 @@ def held_bytes(execution: Execution) -> int:
 def partial_body_bytes(scope: LoopBody) -> int:
     """Return the total size of the values in a loop body that has no open attempts."""
     size = sum(map(len, scope.outputs.values()))
-    return size + sum(map(len, _saved_values(scope))) if scope.brought or scope.kept else size
+    return size + sum(map(len, _saved_values(scope))) if scope.inherited or scope.kept else size
 
 
 def paused_attempts_of(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:

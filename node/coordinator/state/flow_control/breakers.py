@@ -316,7 +316,7 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
         elif segment.package or kind == "task":
             data = data_of_steps(payload) if data is None else data
             fields, package = data.get(plan.step_ids[step]), segment.package.partition("==")[0]
-            if kind == "task" and plan.level > 1 and isinstance(fields, dict):
+            if kind == "task" and plan.language_version > 1 and isinstance(fields, dict):
                 kind, fields = str(fields.get("step")), fields.get("args")
             place = (package and _connection_destination(fields)) or nodes
             if package.startswith(DEPLOYED_PREFIX):  # Other deployed files may have steps with the same name.

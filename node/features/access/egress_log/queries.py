@@ -25,7 +25,6 @@ from node.features.access.egress_log.state import (
     RecordEgress,
     observations_max,
 )
-from node.schema.feature_levels import EGRESS_LOG_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -82,7 +81,6 @@ class GetEgressLog(Query[EgressLogView], frozen=True, tag=1):
     workflow: str = ""
 
     async def execute(self, leader: Coordinator) -> EgressLogView:
-        leader.commands.check_level(EGRESS_LOG_LEVEL)
         since = leader.cluster_clock.now() - min(self.within_s, RETENTION_S)
         may_read = cache(lambda id: leader.authorizer.may(Permission.READ, workflow_of(id)))
         uses = [

@@ -16,7 +16,6 @@ from node.coordinator.state.references import Reference
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import EGRESS_LOG_LEVEL
 
 RETENTION_S: Final = 100 * 86400.0
 """The retention time after the last use, long enough for workflows that run once a quarter."""
@@ -215,7 +214,6 @@ EGRESS_LOG: Final = Table(
 class RecordEgress(InternalCommand, frozen=True, tag=176):
     """Add a node's observations to the egress log."""
 
-    feature_level = EGRESS_LOG_LEVEL
     tenant_from = ("sightings.tenant", "tenant")
     sightings: list[EgressObservation]
 
@@ -227,8 +225,6 @@ class RecordEgress(InternalCommand, frozen=True, tag=176):
 
 class PruneEgressLog(InternalCommand, frozen=True, tag=177):
     """Delete rows that have been unused for `RETENTION_S`."""
-
-    feature_level = EGRESS_LOG_LEVEL
 
     def apply(self, context: ApplyContext) -> None:
         EGRESS_LOG.of(context.state).prune(context.now)

@@ -275,7 +275,7 @@ class ExplainParameters(Struct, frozen=True):
     ] = None
 
 
-@Route("GET /v1/access/why", "explainRights", Permission.LOOK, problems=(400, 403, 503))
+@Route("GET /v1/access/why", "explainRights", Permission.VIEW, problems=(400, 403, 503))
 async def explain(call: Call, *, parameters: ExplainParameters) -> ExplanationResponse:
     """Explain whether an action is allowed, and which policies, role and grants decide it.
 
@@ -385,7 +385,7 @@ async def list_grants(call: Call) -> Grants:
 @Route(
     "POST /v1/access/grants",
     "grantRole",
-    Permission.LOOK,
+    Permission.VIEW,
     statuses=(201,),
     problems=UPDATE_PROBLEMS,
     resource="Tenant",

@@ -53,7 +53,6 @@ from node.features.access.policies import state as commands
 from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
 from node.features.access.policies.token_names import check_token_exists
 from node.schema.feature_levels import (
-    ACCESS_POLICIES_LEVEL,
     CONNECTIONS_LEVEL,
     LEVEL_0_23,
     LEVEL_0_24,
@@ -73,7 +72,7 @@ class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
 
     method = "engine.rights"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     tenant: str
 
     async def execute(self, leader: Coordinator) -> bool:
@@ -88,7 +87,7 @@ class AuthorizeCall(Query[AuthorizationDecision], frozen=True, tag=2):
 
     method = "engine.rights"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     permission: Permission
     thing: PolicyResource
 
@@ -119,7 +118,6 @@ class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
     `Conflict`, and `AgreementNeeded` if a policy that requires approval would change.
     """
 
-    feature_level = ACCESS_POLICIES_LEVEL
     allowed_callers = "any node"
     tenant: str
     text: str
@@ -388,7 +386,6 @@ class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
     Raises `AgreementNeeded` if the caller may not grant it without approval, and `RequestInvalid` for an unknown token.
     """
 
-    feature_level = ACCESS_POLICIES_LEVEL
     allowed_callers = "any node"
     tenant: str
     id: str
@@ -441,14 +438,13 @@ def _is_granted_by_cluster_admin(leader: Coordinator, caller: Caller) -> bool:
     """
     if leader.authorizer.verdict(caller, Permission.CLUSTER_ADMIN, CLUSTER).answer == "yes":
         return True
-    request = leader.state.requests.get((caller.tenant, caller.carries))
+    request = leader.state.requests.get((caller.tenant, caller.change_request))
     return request is not None and request.agreed != () and all(each.of_cluster for each in request.agreed)
 
 
 class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
     """Revoke a grant. Raises `NotFound`."""
 
-    feature_level = ACCESS_POLICIES_LEVEL
     allowed_callers = "any node"
     tenant: str
     id: str

@@ -5,13 +5,11 @@ from __future__ import annotations
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
-from node.schema.feature_levels import ACCESS_POLICIES_LEVEL
 
 
 class PutPolicies(Command, frozen=True, tag=140):
     """Replace a tenant's policies if they are at `revision` (0 if there are none). An empty text removes them."""
 
-    feature_level = ACCESS_POLICIES_LEVEL
     tenant: str
     text: str
     revision: int
@@ -31,7 +29,6 @@ class PutPolicies(Command, frozen=True, tag=140):
 class PutGrant(Command, frozen=True, tag=141):
     """Grant a temporary role."""
 
-    feature_level = ACCESS_POLICIES_LEVEL
     tenant: str
     id: str
     grant: TemporaryGrant
@@ -50,7 +47,6 @@ class PutGrant(Command, frozen=True, tag=141):
 class RevokeGrant(Command, frozen=True, tag=142):
     """End a grant before it expires."""
 
-    feature_level = ACCESS_POLICIES_LEVEL
     tenant: str
     id: str
 
@@ -64,7 +60,6 @@ class RevokeGrant(Command, frozen=True, tag=142):
 class RecordGrantUsage(InternalCommand, frozen=True, tag=162):
     """Record that the holders of these grants, given as (tenant, id), have recently made calls."""
 
-    feature_level = ACCESS_POLICIES_LEVEL
     tenant_from = ("grants", "tenant")
     grants: list[tuple[str, str]]
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 ReviewEntryKind = Literal["token", "grant", "person", "signer"]
 SIGNER: Final = "signer:"
-_UNIVERSAL_PERMISSIONS: Final = (Permission.OPEN, Permission.LOOK)
+_UNIVERSAL_PERMISSIONS: Final = (Permission.OPEN, Permission.VIEW)
 _METHODS: Final = {"jwt": "jwt", "cert": "certificate"}
 
 

@@ -90,7 +90,7 @@ class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
                     "lists the entries"
                 )
         people = [id for id in self.take_away if id in known and known[id].kind == "person"]
-        request = leader.state.requests.get((caller.tenant, caller.carries))
+        request = leader.state.requests.get((caller.tenant, caller.change_request))
         if people and request is not None and request.urgent:  # The person could be the required approver.
             text = "rule changes always need approval first, even in an emergency"
             raise Forbidden(f"revoking {people[0]} adds an access rule, and {text}")

@@ -10,7 +10,6 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 decisions_max: Final = 50_000
 """The limit across all tenants, at about 200 bytes each. Beyond it, the oldest tenth is deleted."""
@@ -35,7 +34,6 @@ REVIEW_DECISIONS: Final = Table(
 class ReviewAccess(Command, frozen=True, tag=241):
     """Record a decision to keep or revoke access. `what` names the role, and its holder if that is not `id`."""
 
-    feature_level = COMPLIANCE_LEVEL
     tenant: str
     id: str
     what: str

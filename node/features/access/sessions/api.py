@@ -40,7 +40,7 @@ class NewSession(Struct, frozen=True):
 @Route(
     "POST /v1/sessions",
     "createSession",
-    Permission.LOOK,
+    Permission.VIEW,
     statuses=(201,),
     problems=UPDATE_PROBLEMS,
     is_secret=True,
@@ -65,7 +65,7 @@ async def create_session(call: Call) -> NewSession:
 @Route(
     "POST /v1/sessions/current:renew",
     "renewSession",
-    Permission.LOOK,
+    Permission.VIEW,
     problems=UPDATE_PROBLEMS,
     is_tenantless=True,
 )
@@ -82,7 +82,7 @@ async def renew_session(call: Call) -> RenewedSession:
 
 
 @Route(
-    "DELETE /v1/sessions/current", "endSession", Permission.LOOK, problems=UPDATE_PROBLEMS, is_tenantless=True
+    "DELETE /v1/sessions/current", "endSession", Permission.VIEW, problems=UPDATE_PROBLEMS, is_tenantless=True
 )
 async def end_session(call: Call) -> None:
     """Log out, by revoking the session token or JWT that sends this request.
@@ -93,7 +93,6 @@ async def end_session(call: Call) -> None:
     if credential.startswith(SESSION_PREFIX):
         await call.node.service(SessionService).end(credential)
     elif credential and call.caller.method == "jwt":
-        call.check_level(LEVEL_0_23, "JWT revocations")
         service = call.node.service(SessionService)
         claims = jwt.decode(credential, options={"verify_signature": False})  # The login has verified it.
         left_s = max(float(claims["exp"]) - service.wall(), 0.0)

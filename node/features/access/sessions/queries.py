@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from node.cluster.rpc.queries import Mutation, Query
 from node.features.access.sessions import state as commands
 from node.features.access.sessions.state import REVOKED_JWTS, SESSIONS, ConsoleSession
-from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -18,7 +17,7 @@ class FindSession(Query[ConsoleSession | None], frozen=True, tag=1):
 
     method = "engine.sessions"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     digest: str
 
     async def execute(self, leader: Coordinator) -> ConsoleSession | None:
@@ -30,7 +29,7 @@ class IsJwtRevoked(Query[bool], frozen=True, tag=2):
 
     method = "engine.sessions"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     digest: str
 
     async def execute(self, leader: Coordinator) -> bool:
@@ -40,7 +39,6 @@ class IsJwtRevoked(Query[bool], frozen=True, tag=2):
 class CreateSessionRequest(Mutation[ConsoleSession], frozen=True, tag=491):
     """Start a session for the holder of an API token. Raises Overloaded."""
 
-    feature_level = LEVEL_0_23
     allowed_callers = "any node"
     digest: str
     token_id: str
@@ -55,7 +53,6 @@ class CreateSessionRequest(Mutation[ConsoleSession], frozen=True, tag=491):
 class RenewSessionRequest(Mutation[ConsoleSession | None], frozen=True, tag=492):
     """Restart the idle timeout of a session. Return None if the session has ended."""
 
-    feature_level = LEVEL_0_23
     allowed_callers = "any node"
     digest: str
 
@@ -67,7 +64,6 @@ class RenewSessionRequest(Mutation[ConsoleSession | None], frozen=True, tag=492)
 class EndSessionRequest(Mutation[None], frozen=True, tag=493):
     """End a session, or revoke a JWT for `jwt_ttl_s` seconds. Raises Overloaded."""
 
-    feature_level = LEVEL_0_23
     allowed_callers = "any node"
     digest: str
     jwt_ttl_s: float = 0.0

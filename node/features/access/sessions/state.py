@@ -13,7 +13,6 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import LEVEL_0_23
 
 IDLE_S: Final = 3600.0
 """A session that is not renewed for this long expires."""
@@ -80,7 +79,6 @@ class CreateSession(Command, frozen=True, tag=491):
     """Start a session for the holder of an API token."""
 
     is_shared = True
-    feature_level = LEVEL_0_23
     digest: str
     token_id: str
 
@@ -95,7 +93,6 @@ class RenewSession(InternalCommand, frozen=True, tag=492):
     """Restart the idle timeout of a session."""
 
     is_shared = True
-    feature_level = LEVEL_0_23
     digest: str
 
     def apply(self, context: ApplyContext) -> ConsoleSession | None:
@@ -106,7 +103,6 @@ class EndSession(Command, frozen=True, tag=493):
     """End a session. With `jwt_ttl_s`, the digest is that of a JWT, which is rejected for so many seconds."""
 
     is_shared = True
-    feature_level = LEVEL_0_23
     digest: str
     jwt_ttl_s: float = 0.0
 

@@ -89,14 +89,16 @@ class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
     share: _Share | UnsetType | None = UNSET
 
 
-@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, is_region_local=True)
+@Route("GET /v1/whoami", "whoAmI", Permission.VIEW, is_region_local=True)
 async def whoami(call: Call) -> WhoAmI:
     """Get the caller's identity and permissions.
 
     The console shows only the features that these permissions allow.
     """
     caller, policies = call.caller, call.node.policies
-    permissions = await policies.permitted(caller) if policies and caller.asks else list_permissions(caller)
+    permissions = (
+        await policies.permitted(caller) if policies and caller.permission else list_permissions(caller)
+    )
     return from_fields(WhoAmI, caller, person=person_of(caller.subject), permissions=permissions)
 
 

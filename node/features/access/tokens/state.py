@@ -9,14 +9,12 @@ from node.coordinator.state.auth.api_tokens import ApiToken
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.refusal import Refusal
-from node.schema.feature_levels import LEVEL_0_23
 
 
 class ConfirmApiToken(Command, frozen=True, tag=481):
     """Makes a suspended API token valid again."""
 
     is_shared = True
-    feature_level = LEVEL_0_23
     id: str
 
     def apply(self, context: ApplyContext) -> None:
@@ -32,7 +30,6 @@ class ConfirmApiToken(Command, frozen=True, tag=481):
 class ConfirmGrant(Command, frozen=True, tag=482):
     """Makes a suspended temporary grant valid again."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     id: str
 

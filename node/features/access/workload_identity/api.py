@@ -89,7 +89,7 @@ async def get_authorities(call: Call) -> AnyReply:
 
 
 @Route(
-    "GET /v1/access/identity", "getIdentity", Permission.LOOK, scope="cluster", problems=(400, 409, 422, 503)
+    "GET /v1/access/identity", "getIdentity", Permission.VIEW, scope="cluster", problems=(400, 409, 422, 503)
 )
 async def get_identity(
     call: Call,

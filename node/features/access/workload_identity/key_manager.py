@@ -87,7 +87,6 @@ class WorkloadKeyManager:
 
         Raises `NotLeader`, `Unavailable` or `Conflict`.
         """
-        self._coordinator.commands.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while self._issuer_state.now is None or not self._is_issuer_reported:
             await self._wait_for_reconcile(deadline)
@@ -97,7 +96,6 @@ class WorkloadKeyManager:
 
     async def signer(self) -> tuple[WorkloadIssuerState, WorkloadPrivateKeys]:
         """Return the issuer state and the active private keys. Raises `NotLeader`, `Unavailable` or `Conflict`."""
-        self._coordinator.commands.check_level(WORKLOAD_IDENTITY_LEVEL)
         deadline = self._clock() + _WAIT_S
         while True:
             key = self._issuer_state.now

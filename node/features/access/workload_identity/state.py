@@ -12,7 +12,6 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import WORKLOAD_IDENTITY_LEVEL
 
 _ROW_KEY: Final = "issuer"
 
@@ -89,7 +88,6 @@ class SetWorkloadIssuerState(InternalCommand, frozen=True, tag=166):
     """Apply a step of `rotation.py`. The command is refused unless it was computed from the current revision."""
 
     is_shared = True
-    feature_level = WORKLOAD_IDENTITY_LEVEL
     names: WorkloadIssuerState
 
     def apply(self, context: ApplyContext) -> None:
@@ -102,7 +100,6 @@ class RotateWorkloadKeys(Command, frozen=True, tag=167):
     """Request a new key. With `at_once`, also withdraw all existing keys."""
 
     is_shared = True
-    feature_level = WORKLOAD_IDENTITY_LEVEL
     at_once: bool
 
     def apply(self, context: ApplyContext) -> None:
@@ -122,7 +119,6 @@ class SetWorkloadIssuer(Command, frozen=True, tag=168):
     """Set the issuer URL that a voter was started with. `node` becomes `WorkloadIssuerState.issuer_node`."""
 
     is_shared = True
-    feature_level = WORKLOAD_IDENTITY_LEVEL
     issuer: str
     node: str
 

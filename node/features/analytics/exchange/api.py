@@ -66,7 +66,6 @@ from node.features.analytics.exchange.state import ConvertedLog, ImportedLog
 from node.features.analytics.process.supervisor import work_folder
 from node.features.analytics.schema import LOG_PREFIX
 from node.features.analytics.store.parts import day_text
-from node.schema.feature_levels import ANALYTICS_LEVEL
 from node.schema.json_fields import Count, Doc, Envelope, Flattened, Timestamp, from_fields, schema_name
 from thaiyyal.api.analytics.files import EXPORT_HEADER
 
@@ -282,7 +281,6 @@ async def put_log(
     The response is sent once at least a majority of the voters have the log. It is safe to send the same file again.
     """
     name, tables = _log_name(call), tables_of(call)
-    call.check_level(ANALYTICS_LEVEL, "imported logs")
     await call.check(Permission.WRITE, PolicyResource("Workflow", LOG_PREFIX + name))
     with call.server.singleton(_TransferLimiter).acquire(call.caller.tenant):
         async with work_folder(tables.folder) as work:
@@ -341,7 +339,6 @@ async def _register_and_replicate(call: Call, put: PutImportedLogMutation) -> Im
 async def get_logs(call: Call) -> Annotated[list[AnalyticsLog], Envelope("AnalyticsLogs", "logs")]:
     """List the imported event logs by name."""
     call.query()
-    call.check_level(ANALYTICS_LEVEL, "imported logs")
     logs = await call.call_leader(ListImportedLogs(call.caller.tenant))
     return [AnalyticsLog.of(name, log) for name, log in logs]
 

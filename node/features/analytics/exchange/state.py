@@ -15,7 +15,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.features.analytics.exchange import limits
 from node.features.analytics.store.parts import TablePart
-from node.schema.feature_levels import ANALYTICS_LEVEL
 
 __all__ = ["IMPORTED_LOGS", "DeleteImportedLog", "PutImportedLog"]
 
@@ -73,7 +72,6 @@ class PutImportedLog(Command, frozen=True, tag=370):
     total size of all tenants' logs.
     """
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     converted: ConvertedLog
@@ -117,7 +115,6 @@ def _quota_error(text: str, limit: str) -> Refusal:
 class DeleteImportedLog(Command, frozen=True, tag=371):
     """Removes an imported log from the list. Voters then delete its rows."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
 

@@ -20,7 +20,7 @@ from node.language.messages import ControlPlan, WorkflowClassification
 from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_types
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.lint.fact_checks import classified_facts
 from node.language.versions.fingerprint import parse_definition_json
 from node.values.classified_format import may_contain_classified
@@ -72,7 +72,7 @@ class FactClassifier:
             packages = (
                 placeholder_packages_for(self._payload, self._control) if self._control.packages else {}
             )
-            registry = {**placeholder_step_types(parse_definition_json(self._payload)), **LEVEL1}
+            registry = {**placeholder_step_types(parse_definition_json(self._payload)), **V1_STEP_TYPES}
             return compile_plan(load(self._payload, registry=registry, packages=packages))
         except LoadError:
             return None

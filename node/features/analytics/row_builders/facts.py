@@ -57,7 +57,7 @@ class EvaluatedFacts(NamedTuple):
 
 def fact_reader(payload: bytes, plan: ControlPlan) -> Callable[[Execution], EvaluatedFacts] | None:
     """Return a function that evaluates a definition's facts, or None if it has none. Neither function raises."""
-    if plan.level < 2:
+    if plan.language_version < 2:
         return None
     try:
         facts = facts_in(_decode_payload(payload).facts)

@@ -18,7 +18,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Table
 from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
-from node.schema.feature_levels import ANALYTICS_LEVEL
 from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 
 __all__ = [
@@ -106,7 +105,6 @@ DASHBOARDS: Final = Table(
 class PutSavedQuery(Command, frozen=True, tag=362):
     """Saves a query. Repeating the command changes nothing."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     sql: str
@@ -130,7 +128,6 @@ class PutSavedQuery(Command, frozen=True, tag=362):
 class DeleteSavedQuery(Command, frozen=True, tag=363):
     """Deletes a saved query, unless a dashboard uses it."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
 
@@ -146,7 +143,6 @@ class DeleteSavedQuery(Command, frozen=True, tag=363):
 class PutDashboard(Command, frozen=True, tag=364):
     """Saves a dashboard. Repeating the command changes nothing."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     title: str
@@ -175,7 +171,6 @@ class PutDashboard(Command, frozen=True, tag=364):
 class DeleteDashboard(Command, frozen=True, tag=365):
     """Deletes a dashboard, but not its saved queries."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
 

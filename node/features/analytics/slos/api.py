@@ -44,7 +44,6 @@ from node.features.analytics.slos.queries import (
 )
 from node.features.analytics.slos.responses import SloPage, SloView
 from node.features.analytics.slos.status import build_count_request, build_slo_status
-from node.schema.feature_levels import ANALYTICS_LEVEL
 from node.schema.json_fields import Doc
 from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
@@ -92,7 +91,6 @@ async def list_slos(
     """List SLOs by name, with their error budgets and burn rates."""
     owner = tenant_scope_of(call, all_tenants=all_tenants)
     tenant, _, name = (cursor or "")[:500].rpartition("/")
-    call.check_level(ANALYTICS_LEVEL, "goals")
     query = ListSlos(owner.tenant, (tenant, name), limit + 1)
     if all_tenants and call.node.partitions.directory.partitions:
         return await _list_in_all_partitions(call, query, limit)
@@ -176,7 +174,7 @@ async def put_slo(call: Call, body: GoalBody) -> SloView:
     terms = SloTerms(body.workflow or name, body.within_s or 0.0, body.share, body.over_s)
     found = await call.call_leader(PutSloMutation(tenant, name, terms, notify))
     try:
-        with acting_as(replace(call.caller, asks=call.caller.asks and str(Permission.READ))):
+        with acting_as(replace(call.caller, permission=call.caller.permission and str(Permission.READ))):
             return await _with_status(call, found)
     except ThaiyyalError:  # The SLO is already saved. A GET reports the problem with the tables.
         return SloView.of(*found.slos[0], None)
@@ -200,7 +198,6 @@ def _key(call: Call) -> TenantNameKey:
     call.query()
     if not re.fullmatch(_NAME, call.parameters["name"]):
         raise invalid_value("name", "must have 1 to 200 letters, digits or `._~:-`, like a workflow id")
-    call.check_level(ANALYTICS_LEVEL, "goals")
     return call.caller.tenant, call.parameters["name"]
 
 

@@ -27,7 +27,6 @@ from node.features.analytics.saved_queries.named_rows import TenantNamedRows, Te
 from node.features.analytics.slos.burn_rate import SloStatus, SloTerms
 from node.features.analytics.slos.notification import BREACH_INPUT_NAMES
 from node.language.versions.calls import SubWorkflowCall
-from node.schema.feature_levels import ANALYTICS_LEVEL
 from node.schema.json_fields import Count, Doc, Flattened, Internal, NullIfEmpty, Timestamp, schema_name
 from thaiyyal.api.workflows.names import split_name
 
@@ -132,7 +131,6 @@ class PutSlo(Command, frozen=True, tag=357):
     Repeating the command changes nothing. A breach is preserved as long as the workflow stays the same.
     """
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     terms: SloTerms
@@ -170,7 +168,6 @@ class PutSlo(Command, frozen=True, tag=357):
 class DeleteSlo(Command, frozen=True, tag=358):
     """Deletes an SLO and its breach."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
 
@@ -189,7 +186,6 @@ class RecordSloBurn(InternalCommand, frozen=True, tag=359):
     ongoing breach.
     """
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     as_of: float
@@ -211,7 +207,6 @@ class RecordSloBurn(InternalCommand, frozen=True, tag=359):
 class RecordSloQuiet(InternalCommand, frozen=True, tag=360):
     """Records a voter's observation that an SLO with these terms was quiet. Returns whether the breach ended."""
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     as_of: float
@@ -237,7 +232,6 @@ class RecordSloNotification(InternalCommand, frozen=True, tag=361):
     The outcome is an error, or an execution ID, which is never overwritten.
     """
 
-    feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
     id: str

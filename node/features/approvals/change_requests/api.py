@@ -58,7 +58,7 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[str, Meta(min_length=1, max_length=1000)]
 
 
-@Route("GET /v1/decisions", "listDecisions", Permission.LOOK, problems=(400, 503), resource="Tenant")
+@Route("GET /v1/decisions", "listDecisions", Permission.VIEW, problems=(400, 503), resource="Tenant")
 async def list_change_requests(
     call: Call,
     *,
@@ -78,7 +78,7 @@ async def list_change_requests(
 ApprovalPage = Annotated[Page[WaitingApproval], Envelope("ApprovalPage", "approvals")]
 
 
-@Route("GET /v1/approvals", "listApprovals", Permission.LOOK, problems=(400, 409, 503), resource="Tenant")
+@Route("GET /v1/approvals", "listApprovals", Permission.VIEW, problems=(400, 409, 503), resource="Tenant")
 async def list_approvals(
     call: Call,
     *,
@@ -97,7 +97,7 @@ async def list_approvals(
 @Route(
     "GET /v1/executions/{id}/questions/{step}",
     "getQuestion",
-    Permission.LOOK,
+    Permission.VIEW,
     parameters=(PATH_QUERY,),
     problems=(400, 404, 503),
     resource="Tenant",
@@ -116,7 +116,7 @@ async def get_approval(call: Call) -> ApprovalResponse:
     )
 
 
-@Route("GET /v1/decisions/{id}", "getDecision", Permission.LOOK, problems=(404, 503), resource="Tenant")
+@Route("GET /v1/decisions/{id}", "getDecision", Permission.VIEW, problems=(404, 503), resource="Tenant")
 async def get_change_request(call: Call) -> ChangeRequestResponse:
     """Get a change request, with the proposed change and the current state that it would replace."""
     view = await decrypt_request_body(
@@ -141,7 +141,7 @@ async def get_change_request(call: Call) -> ChangeRequestResponse:
 @Route(
     "POST /v1/decisions/{id}/agree",
     "agree",
-    Permission.LOOK,
+    Permission.VIEW,
     body_optional=True,
     problems=UPDATE_PROBLEMS,
     resource="Tenant",
@@ -164,7 +164,7 @@ async def _execute_if_approved(call: Call, view: ChangeRequestView) -> ChangeReq
 @Route(
     "POST /v1/decisions/{id}/urgent",
     "urgentDecision",
-    Permission.LOOK,
+    Permission.VIEW,
     problems=UPDATE_PROBLEMS,
     resource="Tenant",
 )
@@ -183,7 +183,7 @@ def _ending_route(name: str) -> Route:
     return Route(
         request,
         f"{name}Decision",
-        Permission.LOOK,
+        Permission.VIEW,
         body_optional=True,
         problems=UPDATE_PROBLEMS,
         resource="Tenant",

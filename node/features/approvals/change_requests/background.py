@@ -208,7 +208,9 @@ class ChangeRequestService(BackgroundService):
                 return await self._describe_retry(number, describe_failed_reply(reply))
             with suppress(ThaiyyalError):  # the call is done even if its response is not stored
                 await self._call_leader(
-                    StoreCallResponseMutation(number, caller.carrier, encode_response(reply), tenant)
+                    StoreCallResponseMutation(
+                        number, caller.change_request_attempt, encode_response(reply), tenant
+                    )
                 )
             if reply.status >= 400:
                 return await self._void(number, describe_failed_reply(reply))
@@ -355,7 +357,7 @@ async def _shown_body(call: Call, body: bytes) -> bytes:
     route = call.route
     if route.redact_body is None:
         return b"" if route.has_secret_body else body
-    caller = replace(call.caller, asks=route.permission_name, agreed=(DRY_RUN,))
+    caller = replace(call.caller, permission=route.permission_name, agreed=(DRY_RUN,))
     with acting_as(caller):
         return await route.redact_body(Call(call.request, route, call.parameters, call.server, caller), body)
 
@@ -376,8 +378,8 @@ def _approved_caller(caller: Caller, view: ChangeRequestView) -> Caller:
     return replace(
         caller,
         agreed=tuple(required.rule for required in view.asked),
-        carries=view.number,
-        carrier=secrets.token_hex(8),
+        change_request=view.number,
+        change_request_attempt=secrets.token_hex(8),
         request_id=f"rq-{view.number}",
     )
 

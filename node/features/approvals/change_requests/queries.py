@@ -356,10 +356,10 @@ class HandOverChangeRequestMutation(Mutation[None], frozen=True, tag=523):
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
         caller = require_caller()
-        request = leader.state.requests.get((caller.tenant, caller.carries))
+        request = leader.state.requests.get((caller.tenant, caller.change_request))
         if request is not None and request.remote_version not in (None, self.remote_version):
             raise Conflict(changed_text(request))
-        await leader.commands.propose(HandOverChangeRequest(caller.carries))
+        await leader.commands.propose(HandOverChangeRequest(caller.change_request))
 
 
 class GetRowVersion(Query[str], frozen=True, tag=8):

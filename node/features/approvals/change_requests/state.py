@@ -24,7 +24,6 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.effects import CommandResponse
 from node.coordinator.state.refusal import Refusal
 from node.language.messages import NewDataKey
-from node.schema.feature_levels import CHANGE_REQUESTS_LEVEL, DATA_SUBJECTS_LEVEL, LEVEL_0_23
 from node.values.classified_format import encode_classes, key_scope_of
 from node.values.key_row_format import KeyRow
 
@@ -32,7 +31,6 @@ from node.values.key_row_format import KeyRow
 class StoreChangeRequest(Command, frozen=True, tag=150):
     """Store a call as a change request, and respond with its number. A repeated call gets the same number."""
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     request: ChangeRequest
     key: NewDataKey | None = None  # the key of `request.encrypted_body`; from feature level 8 on
@@ -55,7 +53,6 @@ class StoreChangeRequest(Command, frozen=True, tag=150):
 class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
     """Erase the encrypted bodies and the keys of change requests that have ended or expired."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant_from = ("requests", "tenant")
     requests: list[tuple[str, int]]
 
@@ -78,7 +75,6 @@ class EraseChangeRequestKeys(InternalCommand, frozen=True, tag=222):
 class AddChangeApproval(Command, frozen=True, tag=151):
     """Add one approval to a change request. `lost` names earlier approvers who no longer count."""
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     agreed: ChangeApproval
@@ -108,7 +104,6 @@ class ExpediteChangeRequest(Command, frozen=True, tag=157):
     The requester may make similar calls until `until`.
     """
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     reason: str
@@ -137,7 +132,6 @@ class CloseChangeRequest(Command, frozen=True, tag=152):
     An urgent request can still be refused after it was executed, which revokes the permission for similar calls.
     """
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     status: str
@@ -168,7 +162,6 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
     `counts` has an (approver, rule) pair for each existing approval that also counts for a new rule.
     """
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     asked: tuple[RequiredApproval, ...]
@@ -202,7 +195,6 @@ class RequireMoreApprovals(Command, frozen=True, tag=159):
 class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
     """Update the role and groups of a change request's requester or approver."""
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     login: Caller
@@ -230,7 +222,6 @@ class RefreshRequestLogin(InternalCommand, frozen=True, tag=160):
 class StoreChangeResponse(InternalCommand, frozen=True, tag=161):
     """Store the response of a change request's call, if this `carrier` executed it."""
 
-    feature_level = CHANGE_REQUESTS_LEVEL
     tenant: str
     number: int
     carrier: str
@@ -251,7 +242,6 @@ _ALLOWED_FROM: Final = {"void": (AGREED,), "withdrawn": (WAITING, AGREED)}
 class HandOverChangeRequest(Command, frozen=True, tag=523):
     """Record that another partition executes the call of a change request. The claim before it is the only change."""
 
-    feature_level = LEVEL_0_23
     tenant_from = ("", "tenant")
     number: int
 

@@ -16,7 +16,6 @@ from node.coordinator.state.auth.rbac import ALL
 from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import COMPLIANCE_LEVEL
 
 evidence_bytes_max: Final = 256 * 1024
 """The limit on the compressed size of one row. Most have about 1 KB."""
@@ -45,7 +44,6 @@ STATE_EVIDENCE: Final = Table(
 class StoreStateEvidence(Command, frozen=True, tag=240):
     """Store the state evidence for a day. An existing row is never replaced."""
 
-    feature_level = COMPLIANCE_LEVEL
     tenant: str
     day: str
     look: bytes

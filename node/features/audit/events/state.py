@@ -12,7 +12,6 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 
 DEFAULT: Final = "=default"
 
@@ -53,7 +52,6 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
     The value `DEFAULT` means that a setting was reset.
     """
 
-    feature_level = AUDIT_LOG_LEVEL
     node: str
     changed: dict[str, str]
     is_initial: bool = False
@@ -79,7 +77,6 @@ class RecordNodeSettings(Command, frozen=True, tag=250):
 class ExpireApiToken(Command, frozen=True, tag=251):
     """Record that an API token has expired. It stays listed until it is revoked or evicted."""
 
-    feature_level = AUDIT_LOG_LEVEL
     id: str
     about: str
 

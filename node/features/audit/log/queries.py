@@ -39,7 +39,6 @@ from node.features.audit.storage.reader import AuditLog
 from node.features.audit.storage.record_filter import AuditRecordFilter
 from node.features.audit.storage.stubs import is_stub, line_digest
 from node.identity.chain_signatures import AUDIT
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 from node.values.classified_format import mask_classified_text, may_contain_classified
 from node.values.fields import Plain
 
@@ -215,7 +214,6 @@ class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
     tenant: str | None
 
     async def execute(self, leader: Coordinator) -> Plain:
-        leader.commands.check_level(AUDIT_LOG_LEVEL)
         return msgspec.json.encode(await build_inclusion_proof(leader, self.number, self.tenant))
 
 
@@ -235,7 +233,6 @@ class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
     """Finalize the open segment, with the audit record of this call as its last record."""
 
     allowed_callers = "any node"
-    feature_level = AUDIT_LOG_LEVEL
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> SegmentStatement:
         await leader.commands.propose(RecordFinalizeRequest())

@@ -21,7 +21,6 @@ from node.features.audit.storage.removals import (
 )
 from node.features.audit.storage.segments import SEGMENTS, AuditSegment, follows
 from node.features.audit.storage.stubs import REMOVAL_ACTION
-from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 
 STORED_STAMPS_MAX: Final = 32
 """The number of recent timestamps that are replicated, so that none is lost with a leader.
@@ -92,7 +91,6 @@ def find_archive(
 class AddFinalizedSegment(InternalCommand, frozen=True, tag=223):
     """Add a segment after the leader has packed the oldest open records, or found them deleted."""
 
-    feature_level = AUDIT_LOG_LEVEL
     segment: AuditSegment
 
     def apply(self, context: ApplyContext) -> None:
@@ -109,7 +107,6 @@ class DropSegments(Command, frozen=True, tag=224):
     `records` is a range such as "801-950" if the loss was premature, and empty otherwise.
     """
 
-    feature_level = AUDIT_LOG_LEVEL
     first: int
     last: int
     records: str
@@ -135,7 +132,6 @@ class DropSegments(Command, frozen=True, tag=224):
 class RestoreSegment(Command, frozen=True, tag=252):
     """Record that the files of a lost segment were restored on the leader."""
 
-    feature_level = AUDIT_LOG_LEVEL
     number: int
     records: str
 
@@ -155,7 +151,6 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
     `is_whole` means that it also has the records of segment `written`.
     """
 
-    feature_level = AUDIT_LOG_LEVEL
     archive: ArchiveProgress
     is_whole: bool
 
@@ -178,7 +173,6 @@ class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
 class StoreTimestamp(InternalCommand, frozen=True, tag=226):
     """Store a segment's timestamp. Duplicate and out-of-order timestamps are ignored."""
 
-    feature_level = AUDIT_LOG_LEVEL
     segment: int
     at_ms: int
     answer: bytes
@@ -196,7 +190,6 @@ class StoreTimestamp(InternalCommand, frozen=True, tag=226):
 class StoreAuthority(InternalCommand, frozen=True, tag=227):
     """Store a CA's file. The first version is never replaced."""
 
-    feature_level = AUDIT_LOG_LEVEL
     cluster: str
     fingerprint: str
     text: bytes
@@ -210,7 +203,6 @@ class StoreAuthority(InternalCommand, frozen=True, tag=227):
 class RecordExternalServiceStatus(Command, frozen=True, tag=228):
     """Record that archiving or timestamping has started, stopped, been failing for a while, or recovered."""
 
-    feature_level = AUDIT_LOG_LEVEL
     outlet: ExternalAuditService
     event: Literal["start", "stop", "fail", "resume"]
     address: str
@@ -233,8 +225,6 @@ class RecordExternalServiceStatus(Command, frozen=True, tag=228):
 class RecordFinalizeRequest(Command, frozen=True, tag=229):
     """Write the audit record for a request to finalize the open segment. The command has no other effect."""
 
-    feature_level = AUDIT_LOG_LEVEL
-
     def apply(self, context: ApplyContext) -> None:
         return None
 
@@ -245,7 +235,6 @@ class RecordFinalizeRequest(Command, frozen=True, tag=229):
 class StartRecordRemoval(InternalCommand, frozen=True, tag=590):
     """Record that the partition `target` has committed a moved tenant's records up to a number."""
 
-    feature_level = LEVEL_0_23
     moved_tenant: str
     target: str
     up_to: int
@@ -260,7 +249,6 @@ class StartRecordRemoval(InternalCommand, frozen=True, tag=590):
 class RemoveRecords(Command, frozen=True, tag=591):
     """Add the next version of a segment. The command's audit record justifies the stubs of that version."""
 
-    feature_level = LEVEL_0_23
     segment: int
     version: int
     removal: SegmentRemoval
@@ -292,7 +280,6 @@ class RemoveRecords(Command, frozen=True, tag=591):
 class AdvanceRecordRemoval(InternalCommand, frozen=True, tag=592):
     """Record that the segments up to the record `done` need no further version for a moved tenant."""
 
-    feature_level = LEVEL_0_23
     moved_tenant: str
     done: int
 

@@ -11,7 +11,6 @@ from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import LEVEL_0_23
 
 BlockKey = tuple[str, int, int]  # (tenant, epoch, after)
 
@@ -54,7 +53,6 @@ AUDIT_BLOCKS: Final = Table(
 class AddAuditBlock(Command, frozen=True, tag=576):
     """Add the next block of a move. Its audit record ties the block's content to this partition's chain."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     block: AuditBlock
 
@@ -79,7 +77,6 @@ class AddAuditBlock(Command, frozen=True, tag=576):
 class DropAuditBlock(InternalCommand, frozen=True, tag=577):
     """Delete a block whose records have expired."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     epoch: int
     after: int

@@ -18,7 +18,6 @@ from node.features.audit.streams.destinations import parse_destination
 from node.features.audit.streams.sink import SinkUnavailable, tls_context
 from node.features.audit.streams.state import AuditStreamSpec, StreamKey, unknown_stream_message
 from node.features.audit.streams.views import StreamView
-from node.schema.feature_levels import AUDIT_LOG_LEVEL
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -74,7 +73,6 @@ class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
     since: float | None = None
 
     async def execute(self, leader: Coordinator, in_doubt: bool) -> StreamView:
-        leader.commands.check_level(AUDIT_LOG_LEVEL)
         manager, spec = get_stream_manager(leader), self.spec
         try:
             manager.url_settings(spec)
@@ -128,7 +126,7 @@ async def _propose(
 ) -> None:
     """Propose a command, audited under the stream's tenant even if the operator is working in another tenant."""
     manager, caller = get_stream_manager(leader), current_caller()
-    if caller is not None and command.owner and not caller.carries:
+    if caller is not None and command.owner and not caller.change_request:
         caller = replace(caller, tenant=command.owner)
     await leader.commands.propose(command, caller=caller)
     manager.wake()

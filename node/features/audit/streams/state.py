@@ -18,7 +18,6 @@ from node.coordinator.state.row_movers import Arrival, RowLimit, RowMover
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, SharedRows, Table
 from node.features.audit.streams.progress import StreamProgress
-from node.schema.feature_levels import AUDIT_LOG_LEVEL, LEVEL_0_23
 from node.schema.json_fields import After, Convert, Count, Internal, JsonName, NullIfEmpty
 
 # `apply` depends on these three limits, so changing one requires a new feature level.
@@ -174,7 +173,6 @@ class PutStream(_StreamSetting, frozen=True, tag=230):
     without the path, which may contain a secret.
     """
 
-    feature_level = AUDIT_LOG_LEVEL
     name: str
     spec: AuditStreamSpec
     origin: str
@@ -219,7 +217,6 @@ class PutStream(_StreamSetting, frozen=True, tag=230):
 class PauseStream(_StreamSetting, frozen=True, tag=231):
     """Pause or resume a stream, keeping its position."""
 
-    feature_level = AUDIT_LOG_LEVEL
     name: str
     is_paused: bool
 
@@ -234,7 +231,6 @@ class PauseStream(_StreamSetting, frozen=True, tag=231):
 class DeleteStream(_StreamSetting, frozen=True, tag=232):
     """Delete a stream and its position."""
 
-    feature_level = AUDIT_LOG_LEVEL
     name: str
 
     def apply(self, context: ApplyContext) -> None:
@@ -248,7 +244,6 @@ class DeleteStream(_StreamSetting, frozen=True, tag=232):
 class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
     """Store a stream's confirmed progress. This writes no audit record, because that would have to be streamed too."""
 
-    feature_level = AUDIT_LOG_LEVEL
     tenant_from = ("owner", "tenant")
     owner: str
     name: str
@@ -265,7 +260,6 @@ class RecordStreamProgress(InternalCommand, frozen=True, tag=233):
 class AdvanceMovedStream(InternalCommand, frozen=True, tag=578):
     """Continue a stream in the next partition's chain, because the records before its first move have arrived."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     name: str
     run: int
@@ -285,7 +279,6 @@ class RecordStreamHealth(Command, frozen=True, tag=234):
     The command is refused if the health is unchanged, so each change has exactly one audit record.
     """
 
-    feature_level = AUDIT_LOG_LEVEL
     tenant_from = ("owner", "tenant")
     owner: str
     name: str

@@ -145,7 +145,7 @@ _PINS_QUERY: Final = query(
 async def _step_types(call: Call) -> list[Mapping[str, Any]]:
     """Return the step types that a workflow gets with the requested package pins (node/language/packages/pins.py)."""
     catalog, types_by_name = (
-        await call.node.catalog.shelf(),
+        await call.node.catalog.current(),
         {each["name"]: each for each in call.node.step_types()},
     )
     pins = call.query().get("packages", "").split(",") if catalog else ()
@@ -160,14 +160,14 @@ async def _step_types(call: Call) -> list[Mapping[str, Any]]:
     return [types_by_name[name] for name in sorted(types_by_name)]
 
 
-@Route("GET /v1/step-types", "listStepTypes", Permission.LOOK, parameters=(_PINS_QUERY,), problems=(400,))
+@Route("GET /v1/step-types", "listStepTypes", Permission.VIEW, parameters=(_PINS_QUERY,), problems=(400,))
 async def step_types(call: Call) -> StepTypes:
     """List the step types of this node and of the cluster's packages, and the functions of expressions."""
     entries = cast("list[StepTypeEntry]", await _step_types(call))
     return StepTypes(step_types=entries, functions=describe_functions())
 
 
-@Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
+@Route("GET /v1/openapi.json", "getOpenApi", Permission.VIEW, {200: ""})
 async def openapi(call: Call) -> AnyReply:
     """Get this OpenAPI document."""
     return Reply(await asyncio.to_thread(call.server.document))
@@ -176,7 +176,7 @@ async def openapi(call: Call) -> AnyReply:
 @Route(
     "GET /v1/schema/workflow.json",
     "getWorkflowSchema",
-    Permission.LOOK,
+    Permission.VIEW,
     {200: ""},
     parameters=(_PINS_QUERY,),
     problems=(400,),

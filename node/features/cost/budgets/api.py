@@ -41,7 +41,6 @@ from node.features.cost.budgets.table import (
     budget_id,
     budget_key,
 )
-from node.schema.feature_levels import COST_LEVEL
 from node.schema.json_fields import (
     Count,
     Doc,
@@ -154,7 +153,6 @@ async def list_budgets(
     if selected != caller.tenant and not caller.everywhere:
         text = f"{caller.subject} has a role only in tenant {caller.tenant}"
         raise Forbidden(f"{text}; reading the budgets of other tenants requires a role for all tenants")
-    call.check_level(COST_LEVEL, "budgets")
     query = ListBudgets(selected, budget_key((cursor or "")[:500]), limit + 1)
     placement_of = call.node.partitions.directory.placement_of
     found = [
@@ -248,7 +246,6 @@ def _key(call: Call) -> BudgetKey:
     if not is_named or period not in PERIODS or budget_id(key) != id:
         text = "must be a tenant, `day` or `month`, and an optional workflow, such as shop:month or shop:day:order"
         raise invalid_value("id", f"{text}; names may contain letters, digits and `._-`")
-    call.check_level(COST_LEVEL, "budgets")
     return key
 
 

@@ -26,7 +26,6 @@ from node.features.cost.budgets.table import (
     budget_id,
     budget_queue_key,
 )
-from node.schema.feature_levels import COST_LEVEL
 
 __all__ = [
     "DeleteBudget",
@@ -46,7 +45,6 @@ The limit is checked in `apply`, so changing it changes the rules of the state m
 class PutBudget(Command, frozen=True, tag=385):
     """Sets a budget if it is still at `revision` (0 for a new one). Its status is unchanged until the next verdict."""
 
-    feature_level = COST_LEVEL
     tenant_from = ("key", "tenant")
     key: BudgetKey
     terms: BudgetTerms
@@ -90,7 +88,6 @@ class PutBudget(Command, frozen=True, tag=385):
 class DeleteBudget(Command, frozen=True, tag=386):
     """Deletes a budget. `ReleaseBlockedExecutions` later releases the executions that it blocked."""
 
-    feature_level = COST_LEVEL
     tenant_from = ("key", "tenant")
     key: BudgetKey
     about: str = ""  # The amount, for the audit log. From feature level 21 on.
@@ -133,7 +130,6 @@ class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
     A verdict is ignored if the terms have changed, its period is over, or it is older than the last verdict.
     """
 
-    feature_level = COST_LEVEL
     tenant_from = ("verdicts.key", "tenant")
     as_of: float
     verdicts: list[BudgetVerdict]
@@ -156,7 +152,6 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
     The outcome is an error, or an execution ID, which is never overwritten.
     """
 
-    feature_level = COST_LEVEL
     tenant_from = ("key", "tenant")
     key: BudgetKey
     id: str
@@ -178,7 +173,6 @@ class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
 class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
     """Releases these executions in order, unless they are still blocked. Returns the number released."""
 
-    feature_level = COST_LEVEL
     tenant_from = ("ids", "execution")
     ids: list[str]
 

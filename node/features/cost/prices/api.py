@@ -17,7 +17,6 @@ from node.features.cost.calendar_days import Day
 from node.features.cost.prices.parser import PricesBody, parse_prices
 from node.features.cost.prices.price_list import Prices
 from node.features.cost.prices.queries import GetPrices, PricesView, SetPricesMutation
-from node.schema.feature_levels import COST_LEVEL
 from node.schema.json_fields import Count, Doc, Flattened, NullIfEmpty, Timestamp, from_fields, schema_name
 
 __all__ = ["get_prices", "set_prices"]
@@ -77,7 +76,6 @@ class PriceListResponse(Struct, frozen=True, kw_only=True):
 async def get_prices(call: Call) -> PriceListResponse:
     """Get the prices of node hours and meter units."""
     call.query()
-    call.check_level(COST_LEVEL, "prices")
     return _response(await call.call_leader(GetPrices()))
 
 
@@ -102,7 +100,6 @@ async def set_prices(call: Call) -> PriceListResponse:
     call.query()
     body = await call.read(PricesBody)
     prices = parse_prices(body)
-    call.check_level(COST_LEVEL, "prices")
     old = (await call.call_leader(GetPrices())).kept.prices
     if not body.reprice_past and prices.reprices(old, int(time.time() // 86_400)):
         raise ConsentRequired(

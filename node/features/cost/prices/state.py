@@ -5,7 +5,6 @@ from __future__ import annotations
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
 from node.features.cost.prices.price_list import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
-from node.schema.feature_levels import COST_LEVEL
 
 __all__ = ["PRICES", "SetPrices"]
 
@@ -14,7 +13,6 @@ class SetPrices(Command, frozen=True, tag=381):
     """Replaces the price list. Repeating the command changes nothing."""
 
     is_shared = True
-    feature_level = COST_LEVEL
     prices: Prices
     by: str
 

@@ -48,7 +48,6 @@ from node.features.cost.report.responses import (
     UnpricedNodes,
     UnpricedUsage,
 )
-from node.schema.feature_levels import COST_LEVEL
 from node.schema.json_fields import Doc, JsonName, Schema, from_fields
 
 __all__ = ["export_cost", "get_cost"]
@@ -138,7 +137,6 @@ async def get_cost(
     cost.
     """
     (by, tag), scope = _parse_grouping(grouping), _parse_scope(call, selection)
-    call.check_level(COST_LEVEL, "cost reports")
     texts = (await query_partitions(call, GetCost(scope, by, limit), tenant=scope.tenant)).complete()
     reports, tables = {}, list[Freshness]()
     for partition, text in texts.items():
@@ -216,7 +214,6 @@ async def export_cost(
     The file has the lines that `GET /v1/cost` aggregates for the same caller.
     """
     scope = _parse_scope(call, selection)
-    call.check_level(COST_LEVEL, "cost exports")
     period = await call.call_leader(GetCostPeriod(scope))
     if not period.currency:
         raise Conflict(

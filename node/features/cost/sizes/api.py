@@ -27,7 +27,6 @@ from node.features.cost.sizes.analytics_queries import MeasureLoad, MeasureSteps
 from node.features.cost.sizes.nodes import PoolSizeVerdict
 from node.features.cost.sizes.queries import GetNodeClassPools, ListRequestedSizes
 from node.language.policies.resources import NODES
-from node.schema.feature_levels import COST_LEVEL
 from node.schema.json_fields import Count, Doc, Flattened, Schema, Timestamp
 
 __all__ = ["get_node_sizes", "get_step_sizes"]
@@ -126,7 +125,6 @@ async def get_step_sizes(
     ] = None,
 ) -> CostSizes:
     """Compare each current step's requested resources with its usage over 14 days, and recommend a size."""
-    call.check_level(COST_LEVEL, "sizes")
     listed = await call.call_leader(ListRequestedSizes(workflow))
     since = listed.now - steps.DAYS * DAY_S
     found = await query_analytics(call, MeasureSteps([each.selector for each in listed.steps], since))
@@ -144,7 +142,6 @@ async def get_node_sizes(call: Call) -> CostNodeSizes:
     """Get each node class's utilization over 14 days, and how many nodes would give the same waiting time."""
     call.query()
     tenant_scope_of(call, all_tenants=True)
-    call.check_level(COST_LEVEL, "sizes")
     snapshots, problems = await query_partitions(call, GetNodeClassPools())
     snapshot, *others = snapshots.values()
     pools = snapshot.pools

@@ -35,7 +35,6 @@ from node.features.debugging.breakpoints.state import RecordBreakpointProblem
 from node.features.debugging.breakpoints.table import BREAKPOINTS, Breakpoints
 from node.features.debugging.breakpoints.tasks import with_breakpoints
 from node.language.messages import BREAKPOINT, Task, Wait
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 
 _PROBLEM_CHARS_MAX: Final = 500
 
@@ -67,7 +66,6 @@ class BreakpointPause(AttemptPause):
 
     wait_kind = BREAKPOINT
     stage = Stage.BREAKPOINT
-    feature_level = BREAKPOINTS_LEVEL
 
     def report_problem(self, program: Program, attempt: Attempt, wait: Wait) -> str | None:
         if wait.step not in pausable_steps(program, attempt):

@@ -46,7 +46,6 @@ from node.features.debugging.breakpoints.table import (
 )
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in
 from node.language.v2.expressions.scope import ExpressionError
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from node.values.fields import BigValue
 
 if TYPE_CHECKING:
@@ -244,7 +243,6 @@ class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
         id = self.execution_id
         x = await leader.executions.find(id)
         if not x.status and not is_repetition(x, self.key):
-            leader.commands.check_level(BREAKPOINTS_LEVEL)
             command = await self._command(leader, x)
             try:
                 x = await leader.commands.propose(command, size=len(command.input or b"") + len(self.reason))

@@ -26,7 +26,6 @@ from node.features.debugging.breakpoints.table import (
     breakpoints_max,
     held_executions_max,
 )
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 from node.schema.json_fields import Count, Doc, NullIfEmpty, Schema, Timestamp, schema_name
 from node.values.references import is_object
 
@@ -91,7 +90,6 @@ def not_found_message(id: str) -> str:
 class AddBreakpoint(Command, frozen=True, tag=412):
     """Adds a breakpoint and sets the times of `row`. An identical breakpoint with this ID is left unchanged."""
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant: str
     id: str
     row: Breakpoint
@@ -125,7 +123,6 @@ class ExtendBreakpoint(Command, frozen=True, tag=413):
     Its condition loses access to any data class that is not in `classes`.
     """
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant: str
     id: str
     for_s: float
@@ -151,7 +148,6 @@ class RemoveBreakpoint(Command, frozen=True, tag=414):
     paused steps.
     """
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant: str
     id: str
     by: str
@@ -193,7 +189,6 @@ class Continue(Command, frozen=True, tag=410):
     `input` replaces the input, and requires that exactly one step is selected. `key` is an idempotency key.
     """
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant_from = ("id", "execution")
     id: str
     step: str  # "": any
@@ -272,7 +267,6 @@ class Continue(Command, frozen=True, tag=410):
 class RecordBreakpointProblem(InternalCommand, frozen=True, tag=411):
     """Record that a breakpoint's condition could not be evaluated. Only the first message is stored."""
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant: str
     id: str
     problem: str

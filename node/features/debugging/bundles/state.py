@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import AuditDescription, Command
-from node.schema.feature_levels import BREAKPOINTS_LEVEL
 
 
 class RecordExport(Command, frozen=True, tag=430):
     """Records that the caller is about to receive a bundle. `about` lists the real values in it."""
 
-    feature_level = BREAKPOINTS_LEVEL
     tenant_from = ("", "tenant")
     id: str
     about: str

@@ -338,7 +338,7 @@ class ExecutionInspector:
             return self.sources(position._replace(step=compensated, run=None))
         if step is None or step.inputs_of(step.sources, results) is None:
             return []
-        if self.base(position.seq).definition.plan.level == 1:
+        if self.base(position.seq).definition.plan.language_version == 1:
             return [source for source, _ in step.sources if source in results]
         return [edge[0] for edge in step.sources if step.inputs_of((edge,), results)]
 
@@ -510,4 +510,4 @@ def _bind_inputs_leniently(plan: Plan | None, given: dict[str, Value]) -> dict[s
         return bind_inputs(plan.definition, given, is_stored=True)
     except LoadError:  # a number is masked, or the inputs are invalid and fail the first step
         defaults = {name: spec.default for name, spec in plan.definition.inputs.items() if spec.has_default}
-        return defaults | convert_for_language_version(plan.level, dict(given))
+        return defaults | convert_for_language_version(plan.language_version, dict(given))

@@ -15,7 +15,7 @@ from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_type, placeholder_step_types
 from node.language.steps.base import Settings
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.fingerprint import parse_definition_json
 
 
@@ -35,7 +35,7 @@ def compile_for_inspection(
         packages = {**_removed_packages(payload, timelines), **packages}
     try:
         try:
-            loaded = load(payload, registry={**LEVEL1, **own}, for_others=True, packages=packages)
+            loaded = load(payload, registry={**V1_STEP_TYPES, **own}, for_others=True, packages=packages)
         except LoadError:  # it ran with modules that are missing or different on this node
             loaded = load(
                 payload,

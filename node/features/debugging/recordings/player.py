@@ -299,7 +299,9 @@ class RecordingPlayer:
 
         Raises `MoveNotApplicable`. If the run rule has changed since the recording, it may raise any other error.
         """
-        moves, implicit_reports = (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.told)
+        moves, implicit_reports = (
+            (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.journaled_reports)
+        )
         self._payloads.named = base.record.payloads or ()
         if isinstance(move, m.PlainStart):
             self._reset(move.rules, base)
@@ -321,7 +323,7 @@ class RecordingPlayer:
             ran = self._move(t, move, base)
             if not t.is_touched:
                 raise MoveNotApplicable
-        self.x.moves, self.x.told = (
+        self.x.moves, self.x.journaled_reports = (
             (moves, implicit_reports + 1)
             if type(move) is ReconstructedReport
             else (moves + bool(implicit_reports) + 1, 0)

@@ -139,8 +139,8 @@ def _blank(body: int, path: Path) -> LoopBody:
 def _with_attempts[S: (Execution, LoopBody)](scope: S, attempts: dict[int, Attempt]) -> S:
     """Return the scope with these attempts. A fork's inherited loop result is hidden while its rounds are emitted."""
     loops = {segment for segment, attempt in attempts.items() if attempt.stage == Stage.LOOP}
-    brought = scope.brought and {at: each for at, each in scope.brought.items() if at not in loops}
-    return replace(scope, attempts=attempts, brought=brought)
+    fork_progress = scope.inherited and {at: each for at, each in scope.inherited.items() if at not in loops}
+    return replace(scope, attempts=attempts, inherited=fork_progress)
 
 
 def _transient_attempt(entry: JournalEntry) -> Attempt | None:

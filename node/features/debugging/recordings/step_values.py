@@ -22,7 +22,7 @@ INPUT_VALUES_MAX: Final = 200
 _ROOTS: Final = ("inputs", "variables", "context", "loop", "index")
 _STATUSES_WITHOUT_ERROR: Final = ("running", "completed", "skipped")
 """If a step has one of these statuses, any error in its view is from an earlier attempt."""
-_AT_LEVEL_1: Final = re.compile(r"\b(variables|context)\.(\w+)", re.ASCII)
+_AT_V1: Final = re.compile(r"\b(variables|context)\.(\w+)", re.ASCII)
 
 
 def values_of_step(
@@ -94,5 +94,5 @@ def _references_of(
     else:
         nodes = ReferenceFinder(inspector.loops(position.seq)).find(step.step)
         for text in iter_strings(step.step.raw):
-            fields += _AT_LEVEL_1.findall(text)
+            fields += _AT_V1.findall(text)
     return nodes, list(dict.fromkeys(fields))

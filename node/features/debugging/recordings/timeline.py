@@ -97,7 +97,7 @@ class Timeline:
         moves = decode_moves(source.parts, self.record.moves)
         self._is_whole = len(moves) == self.record.moves > 0
         self._moves = _expand_counted_moves(
-            [*moves, JournaledReports(0.0, None, self.record.told)] if self._is_whole else moves
+            [*moves, JournaledReports(0.0, None, self.record.journaled_reports)] if self._is_whole else moves
         )
         self._bases = _bases(self._moves, MoveBase(self.record, self.definition), is_whole=self._is_whole)
         self._player = RecordingPlayer()

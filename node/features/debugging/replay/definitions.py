@@ -29,7 +29,7 @@ from node.language.packages.placeholders import placeholder_packages_for
 from node.language.plan import Plan, StepPlan, compile_plan
 from node.language.policies.node_labels import placeholder_step_type, python_name
 from node.language.steps.base import Settings, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.plan import ITEM
 from node.language.v2.step_types import SHAPES
 
@@ -76,7 +76,9 @@ class DefinitionPairing:
             if at is not None
         ]
         same = [
-            (was, step) for was, step in pairs if old.level == new.level and self._is_unchanged(was, step)
+            (was, step)
+            for was, step in pairs
+            if old.language_version == new.language_version and self._is_unchanged(was, step)
         ]
         self.unchanged = frozenset([step.index for _, step in same])
         """The steps of the new definition whose type, sources and settings are unchanged."""
@@ -84,9 +86,9 @@ class DefinitionPairing:
             [step.index for was, step in same if _signature(old, was) == _signature(new, step)]
         )
         """The unchanged steps that also send the same request for the same inputs."""
-        self.has_same_inputs = old.level == new.level and repr(old.definition.inputs) == repr(
-            new.definition.inputs
-        )
+        self.has_same_inputs = old.language_version == new.language_version and repr(
+            old.definition.inputs
+        ) == repr(new.definition.inputs)
         by_steps = {tuple([self.new_numbers[at] for at in each.steps]): each for each in control.segments}
         self.segments = {
             each.index: by_steps[each.steps].index for each in new.segments if each.steps in by_steps
@@ -191,7 +193,7 @@ class ReplayDefinition:
     @cached_property
     def python(self) -> list[str]:
         """The Python function name of each step, or "" for a built-in step."""
-        return [python_name(step.step, self.plan.level) for step in self.plan.steps]
+        return [python_name(step.step, self.plan.language_version) for step in self.plan.steps]
 
     @cached_property
     def flows(self) -> tuple[StepFlow, ...]:
@@ -265,14 +267,17 @@ def _compile(
         name: replace(placeholder_step_type(name, effect), parameters=parameters)
         for name, (effect, parameters) in (language.own if language else {}).items()
     }
-    used = [(python_name(step.step, old.level), old.definition.type_of(step.step)) for step in old.steps]
+    used = [
+        (python_name(step.step, old.language_version), old.definition.type_of(step.step))
+        for step in old.steps
+    ]
     recorded_types = {name: found for name, found in used if name and found is not None and not found.package}
     packages: Packages = {package.pin: package for package in (language.packages if language else ())}
     try:
         if not packages.keys() >= set(pins_in(old.definition.canonical)):
             packages = {**placeholder_packages_for(old.definition.canonical, control), **packages}
         packages = with_local_package(packages, old)
-        registry = {**LEVEL1, **node_types, **recorded_types, **step_types}
+        registry = {**V1_STEP_TYPES, **node_types, **recorded_types, **step_types}
         return compile_plan(load(payload, registry=registry, for_others=True, packages=packages), settings)
     except LoadError as error:
         raise NotReplayed(f"the definition cannot be loaded: {error.text}") from None

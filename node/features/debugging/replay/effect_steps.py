@@ -86,7 +86,7 @@ def _replay_effect(
         return request.failure or _mock_or_halt(
             task_context, step, "its request differs from the recorded one"
         )
-    if step.type == "http" and task_context.plan.level == 1:
+    if step.type == "http" and task_context.plan.language_version == 1:
         state.http_calls += 1
     _report_hidden_differences(task_context, step, visit, request)
     return _recorded_response(task_context, step, inputs, state, visit, comparison.timeouts_s)

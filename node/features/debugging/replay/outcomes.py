@@ -144,12 +144,12 @@ def rebuild_recorded_call(
         if earlier.is_given:
             state.results[step.id] = codec.decode(report.task.inputs[override_key(step.index)])
         elif earlier.kind == "gave":
-            if step.type == "cache" and plan.level == 1:
+            if step.type == "cache" and plan.language_version == 1:
                 run_step(step, inputs or (), state, services)
             state.results[step.id] = recorded_outcome(earlier)
             apply_shared_write(step, state.results[step.id], state)
         elif earlier.kind == "unknown" and inputs is not None:
-            is_elsewhere = python_name(step.step, plan.level) or step.type == "http"
+            is_elsewhere = python_name(step.step, plan.language_version) or step.type == "http"
             made = known.get(names[step.index]) if is_elsewhere else run_step(step, inputs, state, services)
             if isinstance(made, StepFailed):
                 raise made

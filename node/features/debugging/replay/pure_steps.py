@@ -189,7 +189,11 @@ def _control_run(task_context: ReplayTaskContext, visit: StepVisit, state: RunSt
 
     def run(step: StepPlan, inputs: Sequence[Value], then: RunState) -> Outcome:
         old = visit.report.pairing.old
-        if python_name(step.step, old.level) or step.step_type is None or step.effect not in ("pure", "wait"):
+        if (
+            python_name(step.step, old.language_version)
+            or step.step_type is None
+            or step.effect not in ("pure", "wait")
+        ):
             return recorded_outcome(visit) if visit.kind != "unknown" else None
         return task_context.run(step, inputs, then)
 
@@ -206,7 +210,7 @@ def _had_effect(task_context: ReplayTaskContext, step: StepPlan, visit: StepVisi
     if step.index in pairing.unchanged or step.index in task_context.context.definition.effect_steps:
         return False
     was = _recorded_step(visit)
-    name = python_name(was.step, pairing.old.level) or was.type
+    name = python_name(was.step, pairing.old.language_version) or was.type
     return name != (task_context.context.definition.python[step.index] or step.type) and has_external_effect(
         pairing.old, was
     )

@@ -315,7 +315,9 @@ def _interruption_of(result: SegmentResult, task: Task, pairing: DefinitionPairi
     first = pairing.old.steps[steps[0]] if steps else None
     if first is None or error.node is None or error.code in _FINAL:
         return "failed"
-    if error.node != first.id and (pairing.old.level > 1 or result.timings or _is_transient(error)):
+    if error.node != first.id and (
+        pairing.old.language_version > 1 or result.timings or _is_transient(error)
+    ):
         return "failed"  # the results of the earlier steps are lost
     return "failed" if _is_transient(error) and not (first.type == "sub_workflow" and task.resume) else ""
 

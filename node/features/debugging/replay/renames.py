@@ -59,15 +59,19 @@ class _Graph:
 
     def __init__(self, plan: Plan) -> None:
         ids = [step.id for step in plan.steps]
-        self.types = {step.id: python_name(step.step, plan.level) or step.type for step in plan.steps}
+        self.types = {
+            step.id: python_name(step.step, plan.language_version) or step.type for step in plan.steps
+        }
         self.signatures: dict[str, Hashable] = {}
         self.upstream: _Links = {id: [] for id in ids}
         self.downstream: _Links = {id: [] for id in ids}
         nodes = [{"type": step.type, "data": dict(step.step.raw or {})} for step in plan.steps]
         marks = {id: _MARK.format(at) for at, id in enumerate(ids)}
-        marked = with_steps_renamed({"language": plan.level, "nodes": nodes}, marks).workflow["nodes"]
+        marked = with_steps_renamed({"language": plan.language_version, "nodes": nodes}, marks).workflow[
+            "nodes"
+        ]
         for step, node in zip(plan.steps, marked, strict=True):
-            is_built_in = plan.level == 1 or step.type in SHAPES
+            is_built_in = plan.language_version == 1 or step.type in SHAPES
             data = {
                 name: value
                 for name, value in node["data"].items()

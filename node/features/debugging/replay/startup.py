@@ -171,7 +171,7 @@ def _execution_timeout_s(context: ReplayContext) -> float:
     is_from_plan = context.record.timeout_s == (context.pairing.program.plan.max_execution_time_s or 0.0)
     return (
         (new.max_execution_time_s or 0.0)
-        if max(old.level, new.level) > 1 and is_from_plan
+        if max(old.language_version, new.language_version) > 1 and is_from_plan
         else context.record.timeout_s
     )
 

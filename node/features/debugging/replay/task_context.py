@@ -308,4 +308,6 @@ class ReplayTaskContext(ReplayAttempt):
 
 def _has_effect_or_is_function(visit: StepVisit) -> bool:
     old = visit.report.pairing.old
-    return old.steps[visit.step].effect != "pure" or bool(python_name(old.steps[visit.step].step, old.level))
+    return old.steps[visit.step].effect != "pure" or bool(
+        python_name(old.steps[visit.step].step, old.language_version)
+    )

@@ -22,7 +22,6 @@ from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.limits import DraftLimits
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import DRAFTS_LEVEL
 
 DraftKey = tuple[str, str]  # (tenant, id)
 
@@ -103,7 +102,6 @@ DRAFTS: Final = Table("drafts", "tenant TEXT, id TEXT, row BLOB", DraftRows, hom
 class PutDraft(InternalCommand, frozen=True, tag=163):
     """Saves a draft. If `replaces` is not None, an existing draft must have one of those revisions."""
 
-    feature_level = DRAFTS_LEVEL
     tenant: str
     id: str
     person: str
@@ -148,7 +146,6 @@ class PutDraft(InternalCommand, frozen=True, tag=163):
 class DiscardDraft(InternalCommand, frozen=True, tag=164):
     """Replaces a draft with a tombstone. If `revisions` is not None, the draft must have one of them."""
 
-    feature_level = DRAFTS_LEVEL
     tenant: str
     id: str
     person: str
@@ -178,7 +175,6 @@ class DiscardDraft(InternalCommand, frozen=True, tag=164):
 class ExpireDrafts(InternalCommand, frozen=True, tag=165):
     """Deletes a tenant's expired drafts."""
 
-    feature_level = DRAFTS_LEVEL
     tenant: str
 
     def apply(self, context: ApplyContext) -> None:

@@ -188,7 +188,9 @@ async def _derive_test_run(
 ) -> tuple[EncodedTestRun, WorkflowClassification | None, tuple[bytes, ...]]:
     """Return the test run to start, its classification, and the key rows of its source executions."""
     task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
-    with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # unmasked: only the steps see them
+    with acting_as(
+        replace(call.caller, wants_masks=False, change_request=0)
+    ):  # unmasked: only the steps see them
         test_run, runs = await _run_job(call, EncodedTestRun, fields, task=task, send=tuple(fields.send))
     classification = await classify_test_run(call, test_run, runs, fields.draft_of or "")
     return test_run, classification, tuple(run.row for run in runs if run.row)
@@ -196,7 +198,7 @@ async def _derive_test_run(
 
 async def _check_no_mistakes(call: Call, workflow: bytes, used: Collection[str]) -> None:
     """Raise RequestInvalid for the mistakes in the `used` steps and edges. The rest of a draft may be unfinished."""
-    report = await asyncio.to_thread(call.node.check, workflow, packages=await call.node.catalog.shelf())
+    report = await asyncio.to_thread(call.node.check, workflow, packages=await call.node.catalog.current())
     mistakes = report.problems if report.plan is not None else ()
     if found := [each for each in mistakes if each.path.partition(".")[0] in used]:
         raise RequestInvalid(f"{found[0].path}: {found[0].message}", code="workflow_invalid", problems=found)
@@ -266,7 +268,9 @@ async def start_test_run(call: Call) -> AnyReply:
         extra_classification=classification,
         sources=sources,
     )
-    [started] = await call.node.engine.start([request], wait_s=0.0 if call.caller.carries else fields.wait_s)
+    [started] = await call.node.engine.start(
+        [request], wait_s=0.0 if call.caller.change_request else fields.wait_s
+    )
     if isinstance(started, ThaiyyalError):
         raise _with_source_paths(started, test_run.places)
     return execution_reply(started, is_new=True)

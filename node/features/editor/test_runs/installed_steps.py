@@ -18,7 +18,7 @@ async def packages_for(call: Call, workflow: bytes) -> list[PackageDescription]:
 
     The text is only scanned, because it is not parsed in the node's process.
     """
-    installed = await call.node.catalog.shelf()
+    installed = await call.node.catalog.current()
     words = (
         await asyncio.to_thread(lambda: {each[1] for each in _NAME.finditer(workflow)})
         if installed

@@ -91,7 +91,7 @@ def _is_hidden_from_viewers(leader: Coordinator, workflow_id: str) -> bool:
     Not all users are known in advance, so this tests a viewer who is in no group and whom no policy names.
     """
     caller = current_caller()
-    if caller is None or not caller.asks:
+    if caller is None or not caller.permission:
         return False
     viewer = replace(caller, subject="jwt:(any)", method="jwt", role="viewer", everywhere=False, groups=())
     sees = [

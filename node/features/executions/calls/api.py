@@ -15,7 +15,6 @@ from node.api.router import Route
 from node.authorization.permissions import Permission
 from node.features.executions.calls.queries import CallPage, ListCalls
 from node.language.codec import encode
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc
 from node.values.references import fields_of
 
@@ -46,7 +45,6 @@ async def list_calls(
     Calls are listed oldest first. Pass `next_after` as `after` to get the next page. A page with large values has fewer
     calls than `limit`. An execution of a graph workflow has no calls.
     """
-    call.check_level(LEVEL_0_23, "code workflows")
     first = 0 if after is None else after + 1
     page = await call.call_leader(ListCalls(await execution_id_of(call), first, limit, values))
     return replace(

@@ -58,7 +58,7 @@ class ListCalls(Query[CallPage], frozen=True):
 
     method = "engine.calls"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     execution_id: str
     first: int
     limit: int

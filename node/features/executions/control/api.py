@@ -419,7 +419,7 @@ async def fork(call: Call, body: ForkBody) -> AnyReply:
             f"level {RECORDING_LEVEL}: upgrade all nodes first"
         )
     key = idempotency_key_of(call, body.key)
-    if body.dry_run and call.caller.asks:
+    if body.dry_run and call.caller.permission:
         call.caller = replace(call.caller, agreed=(DRY_RUN,))
     with acting_as(call.caller):
         if operation.workflow is not None:

@@ -356,7 +356,7 @@ async def _target(
         )
         workflow_id, version = coordinator.inline_workflows.identity(request, compiled)
         state.extensions.only(ValueGuard).check_definition(coordinator.state, tenant, workflow_id, compiled)
-        if caller is not None and caller.asks:
+        if caller is not None and caller.permission:
             coordinator.authorizer.check_sub_workflows(caller, "", compiled)
             check_analytics_access(coordinator.authorizer, caller, compiled)
         classified_data(state).check_inline_fork(coordinator, origin)
@@ -396,7 +396,9 @@ async def _bind_inputs(
     if compiled is not None and given is None:
         given = origin.context or (b"\x80" if compiled.bind is not None else None)
     if compiled is None:
-        if given is None and not (program.level > 1 and any(each.shared_state for each in program.segments)):
+        if given is None and not (
+            program.language_version > 1 and any(each.shared_state for each in program.segments)
+        ):
             return None, ()
         compiled = await coordinator.definition_cache.compiled(
             await coordinator.definitions.payload_of(origin), origin.plan

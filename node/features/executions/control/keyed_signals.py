@@ -20,7 +20,6 @@ from node.authorization.permissions import Permission
 from node.coordinator.engine import ExecutionView, KeyedSignal, StartOptions, StartRequest
 from node.errors import AgreementNeeded, Conflict, RequestInvalid, ThaiyyalError
 from node.features.executions.lifecycle.starts import Tags
-from node.schema.feature_levels import LEVEL_0_23
 from node.telemetry.trace_ids import current_trace
 
 _RECEIVERS_MAX: Final = 20
@@ -53,7 +52,6 @@ async def signal_or_start(
     call: Call, address: str, signal: KeyedSignal, start: SignalStart, payload_text: Raw | UnsetType
 ) -> ExecutionView:
     """Send a signal by key, or atomically start an execution that receives it."""
-    call.check_level(LEVEL_0_23, "business keys")
     workflow, _, key = address.partition("/")
     if not workflow or not key:
         raise ApiError("invalid_value", "`start` needs both parts of WORKFLOW/KEY in the path")

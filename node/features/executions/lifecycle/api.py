@@ -108,13 +108,13 @@ async def start_one(call: Call) -> AnyReply:
     """
     fields = split_workflow_version(call, await call.read(StartBody))
     key = key_as_sent(call, fields.idempotency_key)
-    if call.caller.asks and not has_cached_start_permission(call, fields):
+    if call.caller.permission and not has_cached_start_permission(call, fields):
         await check_start(call, fields)
     request = start_request(call, fields, key, place="")
     await refuse_rounded_start(call, fields.inputs, request)
     try:
         # The approver of a change request does not wait for the result.
-        if fields.wait_s and not call.caller.carries:
+        if fields.wait_s and not call.caller.change_request:
             # This start is not batched, because a batch would return only when its slowest execution has ended.
             [result] = await call.node.engine.start([request], wait_s=fields.wait_s)
             if isinstance(result, ThaiyyalError):
@@ -168,7 +168,7 @@ async def start_batch(call: Call) -> AnyReply:
         try:
             field_prefix = f"executions[{position}]."
             item = split_workflow_version(call, sent, field_prefix)
-            if call.caller.asks and not has_cached_start_permission(call, item):
+            if call.caller.permission and not has_cached_start_permission(call, item):
                 await check_start(call, item)
             request = start_request(call, item, key, place=field_prefix)
             await refuse_rounded_start(call, item.inputs, request)

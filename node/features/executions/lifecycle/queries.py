@@ -26,7 +26,7 @@ class GetExecutionWithInputs(Query[ExecutionWithInputs], frozen=True):
 
     method = "engine.inputs"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     execution_id: str
     steps: bool = False
 

@@ -31,7 +31,6 @@ from node.coordinator.leader.security.authorizer import workflow_of
 from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.language.request_times import parse_absolute_time
 from node.language.v2.steps.tags import tag_name_chars_max, tag_value_chars_max, tags_max
-from node.schema.feature_levels import LEVEL_0_23
 from node.telemetry.trace_ids import current_trace
 from node.values.classified_inputs import classes_in
 from node.values.policy_keys import KEY_CHARS_MAX
@@ -128,7 +127,7 @@ def start_request(call: Call, fields: StartBody | BatchItem, key: str | None, *,
     """Build the engine's request from a body. Raises `ApiError` for invalid fields, `Conflict` or `Forbidden`."""
     caller = call.caller
     workflow = b"" if fields.workflow is UNSET else bytes(fields.workflow)
-    if workflow and not caller.asks and not permits(caller, Permission.WRITE):
+    if workflow and not caller.permission and not permits(caller, Permission.WRITE):
         raise Forbidden(
             f"{describe_missing_permission(caller, Permission.WRITE)}; you can still start registered workflows"
         )
@@ -162,7 +161,6 @@ def start_request(call: Call, fields: StartBody | BatchItem, key: str | None, *,
 def _start_options(call: Call, fields: StartBody | BatchItem, place: str) -> StartOptions | None:
     if fields.business_key is None and fields.on_conflict is None and fields.start_at is None:
         return None
-    call.check_level(LEVEL_0_23, "`business_key`, `on_conflict` and `start_at`")
     try:
         start_at = 0.0 if fields.start_at is None else parse_absolute_time(fields.start_at).timestamp()
     except ValueError, OverflowError:
@@ -173,7 +171,7 @@ def _start_options(call: Call, fields: StartBody | BatchItem, place: str) -> Sta
 async def without_hidden_data(call: Call, view: ExecutionView) -> ExecutionView:
     """Remove what other callers contributed to a combined execution, unless this caller may read executions."""
     policies = call.node.policies
-    if policies is None or not call.caller.asks:
+    if policies is None or not call.caller.permission:
         return view
     if (await policies.verdict(call.caller, Permission.READ, workflow_of(view.workflow_id))).answer == "yes":
         return view
@@ -210,7 +208,7 @@ def has_cached_start_permission(call: Call, fields: StartBody | BatchItem) -> bo
     return (
         evaluator is not None
         and id is not None
-        and evaluator.is_known_to_permit(caller, caller.asks, ("Workflow", id))
+        and evaluator.is_known_to_permit(caller, caller.permission, ("Workflow", id))
     )
 
 

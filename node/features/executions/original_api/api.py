@@ -287,7 +287,7 @@ async def save(call: Call) -> AnyReply:
     workflow_id = new_workflow_id()
     is_workflow = (
         data.lstrip()[:1] == b"{"
-        and call.node.check(data, packages=await call.node.catalog.shelf()).plan is not None
+        and call.node.check(data, packages=await call.node.catalog.current()).plan is not None
     )
     await call.call_leader(
         RegisterWorkflowMutation(

@@ -184,7 +184,7 @@ DownloadFormat = Annotated[
 @Route(
     "GET /v1/executions/{id}/questions/{step}/payloads/{name}",
     "getQuestionPayload",
-    Permission.LOOK,
+    Permission.VIEW,
     {200: ""},
     parameters=(PATH_QUERY,),
     problems=(400, 404, 429, 503),

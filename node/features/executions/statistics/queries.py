@@ -42,7 +42,7 @@ class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1)
 
     method = "engine.insight"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     execution_id: str
 
     async def execute(self, leader: Coordinator) -> ExecutionDefinitionView:
@@ -58,7 +58,7 @@ class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):
 
     method = "engine.insight"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     window_s: float
     parts: int
     workflow: str | None = None
@@ -97,7 +97,7 @@ class GetUsage(Query[UsageReport], frozen=True, tag=3):
     method = "engine.insight"
     allowed_callers = "any node"
     is_cross_region = True
-    is_near = True
+    allows_local_read = True
     by: GroupBy = "workflow"
     since: int | None = None
     until: int | None = None

@@ -14,7 +14,7 @@ from node.language.loading import loader
 from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.steps import step_type_of
 from node.language.plan import compile_plan
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 
 CODE_FIELDS: Final = {"jq.run": "program", "jsonata.run": "expression", "javascript.run": "code"}
 _OTHER_CODE: Final = ("sql", "command")
@@ -79,4 +79,4 @@ def _load(tree: Tree) -> None:
         schema = {"properties": {field: {"x-code": True} for field in fields}, "additionalProperties": True}
         stub_types[name] = step_type_of("", name, StepTypeDescription(schema=schema, inputs="all"))
     text = json.dumps(tree, ensure_ascii=False, separators=(",", ":"))
-    compile_plan(loader.load(text, registry={**LEVEL1, **stub_types}))
+    compile_plan(loader.load(text, registry={**V1_STEP_TYPES, **stub_types}))

@@ -109,7 +109,7 @@ ConnectionTypes = Annotated[list[ConnectionTypeResponse], Envelope("ConnectionTy
 ConnectionPage = Annotated[Page[ConnectionResponse], Envelope("ConnectionPage", "items")]
 
 
-@Route("GET /v1/connection-types", "listConnectionTypes", Permission.LOOK, problems=(400, 503))
+@Route("GET /v1/connection-types", "listConnectionTypes", Permission.VIEW, problems=(400, 503))
 async def list_types(call: Call) -> ConnectionTypes:
     """List the connection types: `http` and those from packages.
 

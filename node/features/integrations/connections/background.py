@@ -37,4 +37,4 @@ class ConnectionService(BackgroundService):
 
 async def _package_of(node: NodeContext, type_name: str) -> PackageDescription | None:
     known = node.catalog.known.newest("connections").get(type_name)
-    return known or (await node.catalog.shelf()).newest("connections").get(type_name)
+    return known or (await node.catalog.current()).newest("connections").get(type_name)

@@ -23,7 +23,7 @@ from node.features.integrations.connections.validation import (
     validation_error,
 )
 from node.language.packages.descriptions import ConnectionTypeDescription, PackageDescription
-from node.schema.feature_levels import CONNECTIONS_LEVEL, LEVEL_0_23, UNANNOUNCED_LEVEL
+from node.schema.feature_levels import CONNECTIONS_LEVEL, UNANNOUNCED_LEVEL
 
 
 class ConnectionTypeInfo(NamedTuple):
@@ -59,7 +59,7 @@ def check_level(call: Call) -> None:
 
 async def connection_types(call: Call) -> dict[str, ConnectionTypeInfo]:
     """Return all connection types, sorted by name."""
-    newest = (await call.node.catalog.shelf()).newest("connections")
+    newest = (await call.node.catalog.current()).newest("connections")
     found = {name: ConnectionTypeInfo(package.connections[name], package) for name, package in newest.items()}
     return dict(sorted((found | {HTTP: ConnectionTypeInfo(http_type.DESCRIPTION, None)}).items()))
 
@@ -101,7 +101,6 @@ async def apply_edit(
     )
     for field, secret in form.connection.references.items():
         if field in fields:  # The caller decides where the secret is sent, so it must be theirs to manage.
-            call.check_level(LEVEL_0_23, "references to secrets in connections")
             await call.check(Permission.WRITE, PolicyResource("Secret", secret))
     return form
 

@@ -16,7 +16,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.resources.connections import StoredConnection, connection_in
 from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
-from node.schema.feature_levels import CONNECTIONS_LEVEL
 
 kept_connections_max: Final = 10_000
 """The limit on connections across all tenants."""
@@ -34,7 +33,6 @@ class PutConnection(Command, frozen=True, tag=340):
     `credentials` is encrypted, or None to retain the stored ones. `changed` names the fields that changed.
     """
 
-    feature_level = CONNECTIONS_LEVEL
     tenant: str
     name: str
     connection: StoredConnection
@@ -65,7 +63,6 @@ class PutConnection(Command, frozen=True, tag=340):
 class DeleteConnection(Command, frozen=True, tag=341):
     """Deletes a connection with its credentials and allowlist."""
 
-    feature_level = CONNECTIONS_LEVEL
     tenant: str
     name: str
 
@@ -81,7 +78,6 @@ class DeleteConnection(Command, frozen=True, tag=341):
 class AllowConnection(Command, frozen=True, tag=342):
     """Changes a connection's allowlist, which extends what the nodes' egress rules permit."""
 
-    feature_level = CONNECTIONS_LEVEL
     tenant: str
     name: str
     add: tuple[str, ...]

@@ -23,7 +23,7 @@ from node.coordinator.state.resources.packages import KINDS, PackageCatalog, Sto
 from node.coordinator.state.resources.workflows import StoredWorkflow
 from node.coordinator.state.state import State
 from node.language.packages.descriptions import shared_names
-from node.schema.feature_levels import LEVEL_0_23, PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_23
 
 packages_max: Final = 1000
 """The limit on packages in a cluster, counting each version separately."""
@@ -63,7 +63,6 @@ class AddPackage(Command, frozen=True, tag=330):
     """Adds a package version, or more wheels for one. `replaces` is its current revision, or "" if it is new."""
 
     is_shared = True
-    feature_level = PACKAGES_LEVEL
     row: StoredPackage
     replaces: str
 
@@ -111,7 +110,6 @@ class RemovePackage(Command, frozen=True, tag=331):
     """Removes an unused package version and the plans that were compiled with it."""
 
     is_shared = True
-    feature_level = PACKAGES_LEVEL
     pin: str
 
     def apply(self, context: ApplyContext) -> None:
@@ -133,7 +131,6 @@ class RemovePackage(Command, frozen=True, tag=331):
 class DropVersionsWith(Command, frozen=True, tag=332):
     """Deletes the old versions of one workflow that use a package which is about to be removed."""
 
-    feature_level = PACKAGES_LEVEL
     tenant_from = ("key", "workflow")
     pin: str
     key: str

@@ -46,7 +46,13 @@ def storable_caller(caller: Caller) -> Caller:
     if caller.method == RECOVERY:
         caller = replace(caller, method="token" if caller.subject.startswith("token:") else "local")
     return replace(
-        caller, asks=Permission.WRITE.value, carries=0, carrier="", signers=None, reason="", request_id=""
+        caller,
+        permission=Permission.WRITE.value,
+        change_request=0,
+        change_request_attempt="",
+        signers=None,
+        reason="",
+        request_id="",
     )
 
 

@@ -278,7 +278,7 @@ def _longer_policies(context: RuleContext, step: OutlineStep, retry: RetryPolicy
     """Yield policies with increasing first delays. A guard's jitter cannot be changed."""
     jitter = retry.jitter if context.outline.guard_of(step, "retry") else min(retry.jitter, _JITTER)
     first_s = round_up(max(_ceiling_s(retry, 1) * 2, 0.05))
-    while first_s <= _FIRST_WAIT_S_MAX[context.outline.level]:
+    while first_s <= _FIRST_WAIT_S_MAX[context.outline.language_version]:
         longest_s = max(retry.max_interval_s, first_s)
         yield replace(retry, initial_interval_s=first_s, max_interval_s=longest_s, jitter=jitter)
         first_s = round_up(first_s * 1.15)

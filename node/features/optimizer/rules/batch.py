@@ -45,7 +45,7 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
     if len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
-    is_plain = context.outline.level > 1 and context.outline.plan.classification is None
+    is_plain = context.outline.language_version > 1 and context.outline.plan.classification is None
     for loop in context.busiest(
         each for each in graph.steps.values() if each.type == "for_each" and is_plain
     ):

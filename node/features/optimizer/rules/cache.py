@@ -48,7 +48,7 @@ _DISPATCHES_PER_MISS: Final = 7
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
     """Yield findings for cacheable steps. Language version 1 is skipped, because its cache ends with the execution."""
-    if context.outline.level < 2 or len(context.outline.steps) > steps_reshaped_max:
+    if context.outline.language_version < 2 or len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
     repeats = f"count(input_hash) - count(DISTINCT input_hash) >= {executions_min}"

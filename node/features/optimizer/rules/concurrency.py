@@ -70,7 +70,11 @@ class _Limit(NamedTuple):
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
     """Yield findings for the limits that cover the most run time. Language version 1 has no loops or limits."""
-    if context.outline.level == 1 or not (limits := _limits(context)) or context.count() < EXECUTIONS_MIN:
+    if (
+        context.outline.language_version == 1
+        or not (limits := _limits(context))
+        or context.count() < EXECUTIONS_MIN
+    ):
         return
     spent = dict(
         context.tables.rows(

@@ -32,7 +32,9 @@ _CERTAIN_SHARE: Final = 0.6
 def find(context: RuleContext) -> Iterator[RuleFinding]:
     """Yield findings for steps with a long latency tail. Language version 1 has no hedging."""
     steps = [
-        each for each in context.outline.steps.values() if context.outline.level > 1 and _may_hedge(each)
+        each
+        for each in context.outline.steps.values()
+        if context.outline.language_version > 1 and _may_hedge(each)
     ]
     has_tail = f"count(*) >= {_ATTEMPTS_MIN} AND max(ran_s) > {_TAIL_GAP_S_MIN}"
     for step in context.busiest(steps, has_tail):

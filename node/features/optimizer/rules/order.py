@@ -27,7 +27,7 @@ Lanes = Sequence[Sequence[str]]
 
 def find(context: RuleContext) -> Iterator[RuleFinding]:
     """Yield findings for chains of independent steps. Language version 1 always runs one step at a time."""
-    if context.outline.level < 2 or len(context.outline.steps) > steps_reshaped_max:
+    if context.outline.language_version < 2 or len(context.outline.steps) > steps_reshaped_max:
         return
     graph = DependencyGraph(context.outline, context.request.takes)
     for lanes in list(_find_chains(graph))[:steps_looked_at_max]:

@@ -37,7 +37,7 @@ def find(context: RuleContext) -> Iterator[RuleFinding]:
     steps = [each for each in context.outline.steps.values() if each.segment.effect != "wait"]
     failing = f"count(*) FILTER (status <> 'completed' AND ran_s + queued_s > {_SHORTEST_S}) >= {_HUNG_MIN}"
     for step in context.busiest((each for each in steps if each.task_steps[-1] == each.id), failing):
-        timeout = effective_timeout(step, context.outline.level)
+        timeout = effective_timeout(step, context.outline.language_version)
         if timeout is not None and (found := _suggest_timeout(context, step, timeout)) is not None:
             yield found
 
@@ -47,7 +47,7 @@ def _suggest_timeout(
 ) -> RuleFinding | None:
     def with_as_much_time(each: OutlineStep) -> Hashable:
         """Return a key that excludes versions with a shorter timeout, which cut off the longest attempts."""
-        other = effective_timeout(each, context.outline.level)
+        other = effective_timeout(each, context.outline.language_version)
         return work_signature(each), each.id != step.id or (
             other is not None and other.seconds >= timeout.seconds
         )
@@ -148,12 +148,12 @@ def _edits(
 ) -> list[SetField]:
     """Return edits that change the effective timeout, so that the error code stays the same."""
     outline = context.outline
-    if timeout.where == "http" and outline.level > 1:
+    if timeout.where == "http" and outline.language_version > 1:
         return [set_field(step.id, "data.timeout", duration_literal(new_s))]
     if (guard := outline.guard_of(step, "timeout")) is not None:
         return [set_field(guard.id, "data.timeout", duration_literal(new_s))]
     # Adding a policy splits the task, and any user function in it may be the one that hangs.
-    is_split = outline.level > 1 or step.effect == "pure"
+    is_split = outline.language_version > 1 or step.effect == "pure"
     others = [id for id in step.task_steps[:-1] if is_split and outline.steps[id].python]
     return [set_field(id, "policy.timeout_s", new_s) for id in (*others, step.id)]
 

@@ -119,7 +119,7 @@ class ExecutionSimulator:
             self._count_steps(self._sizes[segment])
             leg = self._model.segments[segment]
             steps = self._attempts.steps_of(scope.run, leg, scope.path, scope.results)
-            if steps or self._program.level == 1:
+            if steps or self._program.language_version == 1:
                 job = scope.jobs[segment] = SegmentJob(scope, leg, steps)
                 self._attempt(job)
                 if scope.is_over:

@@ -90,7 +90,7 @@ class WorkflowModel:
         steps = tuple(control.step_ids[step] for step in segment.steps)
         first, last, resources = self.steps[steps[0]], self.steps[steps[-1]], program.resources[index]
         timeout_s = program.timeouts[index] or math.inf
-        if last.type == "http" and program.level > 1:
+        if last.type == "http" and program.language_version > 1:
             written = duration_s(last.data.get("timeout"))
             timeout_s = min(timeout_s, written or Settings().http_timeout_ns / 1e9)
         loop = first.type if segment.body is not None and first.type in LOOPS else ""

@@ -23,7 +23,6 @@ from node.features.partitions.directory.queries import (
 )
 from node.features.partitions.directory.responses import PartitionView, view_of
 from node.features.partitions.placement.health import fetch_health
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, Envelope
 
 TAG: Final = "cluster"
@@ -68,7 +67,6 @@ async def list_partitions(call: Call) -> Partitions:
 )
 async def create_partition(call: Call, body: PartitionBody) -> PartitionView:
     """Create a partition."""
-    call.check_level(LEVEL_0_23, "partitions")
     if len(body.name) > partition_name_chars_max or not _NAME.fullmatch(body.name):
         text = f"use 1 to {partition_name_chars_max} lowercase letters and digits, with hyphens between them"
         raise invalid_value("name", text)
@@ -95,7 +93,6 @@ async def delete_partition(
     Its audit log is first finalized, and archived if there is an archive. The audit record of the deletion has the
     number and hash of its last record.
     """
-    call.check_level(LEVEL_0_23, "partitions")
     name = call.parameters["name"]
     await call.call_leader(DeletePartitionMutation(name, await _close_audit_log(call, name, force=force)))
 

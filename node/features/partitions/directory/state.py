@@ -18,7 +18,6 @@ from node.coordinator.state.commands import AuditDescription, Command, InternalC
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import LEVEL_0_23
 
 partitions_max: Final = 64
 """Maximum partitions besides `default`. Every node keeps some files, threads and connections open for each."""
@@ -77,7 +76,6 @@ def announce_change(state: State) -> None:
 class CreatePartition(Command, frozen=True, tag=511):
     """Add a partition. The command assigns its number and creation time."""
 
-    feature_level = LEVEL_0_23
     partition: Partition
 
     def apply(self, at: ApplyContext) -> Partition:
@@ -95,7 +93,6 @@ class CreatePartition(Command, frozen=True, tag=511):
 class RecordPartitionFounded(InternalCommand, frozen=True, tag=512):
     """Record that a partition's log exists, so that no node ever starts a second one."""
 
-    feature_level = LEVEL_0_23
     number: int
 
     def apply(self, at: ApplyContext) -> None:
@@ -108,7 +105,6 @@ class RecordPartitionFounded(InternalCommand, frozen=True, tag=512):
 class DeletePartition(Command, frozen=True, tag=513):
     """Delete a partition that has no tenants."""
 
-    feature_level = LEVEL_0_23
     name: str
     audit_log: str = ""  # describes the end of the partition's audit log, for that of `default`
 

@@ -7,13 +7,11 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.apply_context import ApplyContext
 from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.executions.execution import AttemptKey
-from node.schema.feature_levels import LEVEL_0_23
 
 
 class ApplyRelayedOutcomes(InternalCommand, frozen=True, tag=560):
     """Apply the outcomes that the target of a move still waits for, and ignore the others."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     epoch: int
     outcomes: list[AttemptOutcome]
@@ -30,7 +28,6 @@ class ApplyRelayedOutcomes(InternalCommand, frozen=True, tag=560):
 class ForgetRelayedOutcomes(InternalCommand, frozen=True, tag=561):
     """Delete the source's outcomes that the target has committed."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     tenant: str
     epoch: int

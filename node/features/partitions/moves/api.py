@@ -171,7 +171,6 @@ async def recover_tenant(call: Call) -> TenantView:
 
 
 def _tenant_of(call: Call) -> str:
-    call.check_level(LEVEL_0_23, "partitions")
     if not TENANT_NAME.fullmatch(tenant := call.parameters["name"]):
         raise invalid_value("name", "a tenant's name has 1 to 63 letters, digits, '.', '_' and '-'")
     return tenant

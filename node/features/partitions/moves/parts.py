@@ -25,7 +25,6 @@ from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import LEVEL_0_23
 
 if TYPE_CHECKING:
     from node.cluster.background import NodeContext
@@ -61,7 +60,6 @@ class ImportCommand(InternalCommand, frozen=True):
     ticket's epoch. Subclasses need no protection against duplicates.
     """
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     ticket: ImportTicket
 
@@ -95,7 +93,6 @@ class ImportCommand(InternalCommand, frozen=True):
 class PurgeCommand(InternalCommand, frozen=True):
     """A command that deletes data of a tenant that this partition has released or refused."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     tenant: str
     epoch: int

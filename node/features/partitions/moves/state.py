@@ -29,7 +29,6 @@ from node.features.partitions.directory.state import (
     require_partition,
 )
 from node.features.partitions.moves.parts import IMPORTS, Import
-from node.schema.feature_levels import LEVEL_0_23
 
 attempts_max: Final = 5
 """Maximum attempts of one move. A new leader of the source starts another attempt."""
@@ -80,7 +79,6 @@ MOVES: Final = Table(
 class MoveCommand(Command, frozen=True):
     """A step of one attempt to move a tenant. It is audited as an event of the cluster, which stays in its log."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     action: ClassVar[str] = ""
     tenant: str
@@ -283,7 +281,6 @@ class DiscardTenant(MoveCommand, frozen=True, tag=540):
 class RequestMove(Command, frozen=True, tag=541):
     """Record the intent to move a tenant. It has no effect if the tenant is in the target or on its way there."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     tenant: str
     target: str
@@ -319,7 +316,6 @@ class RequestMove(Command, frozen=True, tag=541):
 class AbandonMove(Command, frozen=True, tag=542):
     """Ask the source to give up a move. The source ignores this once it has closed the tenant."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     tenant: str
 

@@ -26,13 +26,11 @@ from node.features.partitions.directory.state import (
 from node.features.partitions.moves.parts import IMPORTS
 from node.features.partitions.moves.state import DEPARTURES, MOVES, MoveRecord
 from node.features.partitions.recovery.settlement import copy_of, settled_home
-from node.schema.feature_levels import LEVEL_0_23
 
 
 class SettleTenant(InternalCommand, frozen=True, tag=600):
     """Serve a tenant or give up its copy, because the directory has a newer epoch for it. This ends any move."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     tenant: str
     epoch: int
@@ -70,7 +68,6 @@ def settle_commands(state: State, partition: str, directory: Directory) -> list[
 class RestoreDirectory(InternalCommand, frozen=True, tag=601):
     """Mark every other partition as missing, and correct the placements, before a new cluster starts."""
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     placements: dict[str, TenantPlacement]
 
@@ -87,7 +84,6 @@ class AdoptPartition(Command, frozen=True, tag=602):
     `partition.number` is the number that it replaces, or 0. `placements` has the expected and the new value of each.
     """
 
-    feature_level = LEVEL_0_23
     is_part_of_move = True
     partition: Partition
     placements: dict[str, tuple[TenantPlacement, TenantPlacement]]
@@ -115,7 +111,6 @@ class AdoptPartition(Command, frozen=True, tag=602):
 class StartAdoptedPartition(InternalCommand, frozen=True, tag=603):
     """Let the nodes start an adopted partition."""
 
-    feature_level = LEVEL_0_23
     number: int
 
     def apply(self, t: Transition) -> None:

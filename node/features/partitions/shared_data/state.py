@@ -13,7 +13,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.features.partitions.shared_data.tables import shared_tables
-from node.schema.feature_levels import LEVEL_0_23
 
 _READER_GRACE_S: Final = 60.0  # lets running requests finish reading a replaced payload
 
@@ -46,7 +45,6 @@ def confirmed_at(state: State) -> float:
 class ConfirmSharedData(InternalCommand, frozen=True, tag=522):
     """Record that the tables without payloads have every change that `default` made before the Unix time `wall`."""
 
-    feature_level = LEVEL_0_23
     wall: float
 
     def apply(self, at: ApplyContext) -> None:
@@ -56,7 +54,6 @@ class ConfirmSharedData(InternalCommand, frozen=True, tag=522):
 class CopySharedRows(InternalCommand, frozen=True, tag=520):
     """Write and delete rows of a shared table. A row is given as its stored columns, and a deletion as its key."""
 
-    feature_level = LEVEL_0_23
     table: str
     rows: list[tuple[Any, ...]]
 
@@ -83,7 +80,6 @@ class CopyMembers(InternalCommand, frozen=True, tag=521):
     A member that is still up in this partition is not removed, because the loss of its tasks must be committed first.
     """
 
-    feature_level = LEVEL_0_23
     members: list[ClusterMember]
     removed: list[str]
 

@@ -22,7 +22,6 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.store.history_pages import HistoryPage
 from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.features.partitions.moves.parts import ImportCommand, PurgeCommand
-from node.schema.feature_levels import LEVEL_0_23
 from node.values.references import PayloadManifest, split_hashes
 
 _RESERVED_MAX: Final = 1 << 32
@@ -124,7 +123,6 @@ class PurgeFiles(PurgeCommand, frozen=True, tag=574):
 class ForgetOldCopy(InternalCommand, frozen=True, tag=579):
     """Record that another partition has erased the copy of a tenant that it had since the move with this epoch."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     partition: str
     epoch: int

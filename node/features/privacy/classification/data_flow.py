@@ -154,7 +154,7 @@ class DataFlowAnalyzer:
         plan = _without_declassification(plan, {id for each in more for id in each.steps})
         marks = [plan.classification or WorkflowClassification(), *more]
         subjects = tuple(dict.fromkeys(text for each in marks for text in each.subjects))
-        starting = [step for step in plan.steps if step.type == "sub_workflow" and plan.level > 1]
+        starting = [step for step in plan.steps if step.type == "sub_workflow" and plan.language_version > 1]
         returned: dict[str, DataClasses] = {}
         while True:
             spread = await asyncio.to_thread(
@@ -224,7 +224,7 @@ def _with_effective_classification(plan: Plan, marks: WorkflowClassification | N
     steps = {id: () for id, classes in written.steps.items() if not classes} | (
         marks or WorkflowClassification()
     ).steps
-    is_meant = marks is None and (written.is_sure or built_in_of(written.steps))
+    is_meant = marks is None and (written.has_definite_tags or built_in_of(written.steps))
     problems = (ValidationIssue(written.paths[0], LEGACY_VERSION_WARNING),) if is_meant else ()
     return replace(
         plan,

@@ -114,7 +114,7 @@ def apply_classification(plan: Plan, current: Plan, stored: WorkflowClassificati
     item_subjects = {
         id: tuple(dict.fromkeys([*own.item_subjects.get(id, ()), *new.item_subjects.get(id, ())]))
         for id, step in ours.items()
-        if step.type == "for_each" and plan.level > 1
+        if step.type == "for_each" and plan.language_version > 1
     }
     return DeclaredClassification(
         tuple(dict.fromkeys([*own.subjects, *new.subjects, *stored.subjects])),
@@ -136,7 +136,7 @@ def _merge_by_name(
 
 def _input_names(plan: Plan) -> set[str]:
     """Return the inputs that a plan declares or reads. Reads in language version 1 are guesses, and are omitted."""
-    read = [flow.reads.inputs or () for flow in flows_of(plan)] if plan.level > 1 else []
+    read = [flow.reads.inputs or () for flow in flows_of(plan)] if plan.language_version > 1 else []
     return set(plan.definition.inputs).union(*read) - {EVERY_INPUT}
 
 

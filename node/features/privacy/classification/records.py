@@ -225,9 +225,9 @@ class RecordReencryptor:
     async def _encrypt_scope(self, scope: Scope) -> None:
         for at, value in scope.outputs.items():
             scope.outputs[at] = await self._encrypt_result(self._recipe.steps[at], value)
-        if scope.brought:  # a retry of this fork waits again, and recomputes its loop items
-            scope.brought = {
-                segment: InheritedProgress(each.given) for segment, each in scope.brought.items()
+        if scope.inherited:  # a retry of this fork waits again, and recomputes its loop items
+            scope.inherited = {
+                segment: InheritedProgress(each.given) for segment, each in scope.inherited.items()
             }
         if scope.kept:
             scope.kept = {

@@ -27,7 +27,6 @@ from node.features.privacy.protection.inherited_classes import stop_inheritance
 from node.features.privacy.protection.key_rows import KeyRows, key_rows_of
 from node.features.privacy.protection.legal_holds import HOLDS
 from node.language.messages import WorkflowClassification
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import key_scope_of
 from node.values.classified_inputs import classes_in
 from node.values.data_subjects import merge_digests
@@ -43,7 +42,6 @@ The limit is enforced in `apply`, so it must be equal on all replicas.
 class PutClassification(Command, frozen=True, tag=210):
     """Stores the classification of a workflow, replacing any earlier one."""
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     workflow: str
     marks: WorkflowClassification
@@ -70,7 +68,6 @@ class PutClassification(Command, frozen=True, tag=210):
 class DeleteClassification(Command, frozen=True, tag=211):
     """Deletes the stored and inherited classification of a workflow. Encrypted data stays encrypted."""
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     workflow: str
 
@@ -113,7 +110,6 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
     The leader must check that the replaced record is still the latest one (`candidates.py`).
     """
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant_from = ("row.tenant", "tenant")
     record: bytes
     row: KeyRow
@@ -151,7 +147,7 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
                 if found is not None and key_scope_of(found.value) is None:
                     state.keyed.delete(key, context.now)
         recording = x.recording  # the recording has the plaintext values
-        x.recording = x.moves = x.told = x.rules = 0
+        x.recording = x.moves = x.journaled_reports = x.rules = 0
         context.fx.rewritten += (FinishedExecution(x, definition, context.now, recording),)
 
     def _put_rows(self, rows: KeyRows, id: bytes) -> None:
@@ -181,7 +177,6 @@ class ReencryptExecution(InternalCommand, frozen=True, tag=212):
 class RetainReplacedPayloads(InternalCommand, frozen=True, tag=213):
     """Retains replaced payloads that the history scan started at `began` found to be still in use."""
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     began: float
     names: list[bytes]
@@ -199,7 +194,6 @@ class DropReplacedPayloads(InternalCommand, frozen=True, tag=214):
     Returns how many of them remain because of executions that are live, or that ended after the scan started.
     """
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant: str
     began: float
     names: list[bytes]

@@ -220,7 +220,7 @@ async def put_hold(call: Call) -> AnyReply:
         raise invalid_value("name", "must have at most 100 letters, digits and ._-, such as case-17")
     _check_reason(fields.why)
     await require_approval(call, fields, subject)
-    with acting_as(replace(call.caller, asks="")):  # `data:manage` covers all workflows of the tenant
+    with acting_as(replace(call.caller, permission="")):  # `data:manage` covers all workflows of the tenant
         execution = await execution_named(call, fields.execution or "")
         mutation = q.PutLegalHoldMutation(
             call.caller.tenant, name, fields.why, subject, fields.workflow or "", execution

@@ -10,7 +10,6 @@ per shard.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -48,7 +47,7 @@ from node.features.privacy.protection.data_classes import CLASSES, DataClass
 from node.features.privacy.protection.key_rows import LAST, key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HOLDS, LegalHold, has_keys
 from node.language.messages import BUILT_IN_CLASSES, StepError
-from node.schema.feature_levels import DATA_SUBJECTS_LEVEL, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.values.classified_format import ROW_BYTES, merge_classes
 from node.values.key_row_format import KeyRow
 
@@ -58,7 +57,6 @@ from node.values.key_row_format import KeyRow
 class PutDataClass(Command, frozen=True, tag=180):
     """Creates or updates a data class."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     row: DataClass
@@ -79,7 +77,6 @@ class PutDataClass(Command, frozen=True, tag=180):
 class DeleteDataClass(Command, frozen=True, tag=181):
     """Deletes a data class. Values that still have it are retained as long as the history."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
 
@@ -106,7 +103,6 @@ class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
     `history_keep_s` is the leader's setting. Returns how many executions and key-value entries lost keys.
     """
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant_from = ("ids", tenant_of_key_row)
     ids: list[bytes]
     history_keep_s: float
@@ -170,7 +166,6 @@ def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
 class PutLegalHold(Command, frozen=True, tag=183):
     """Places a legal hold. If it already exists, only its reason changes."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     hold: LegalHold
@@ -203,7 +198,6 @@ class PutLegalHold(Command, frozen=True, tag=183):
 class ReleaseLegalHold(Command, frozen=True, tag=184):
     """Releases a legal hold, so that the erasures and expiries that it blocked can proceed."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
 
@@ -219,7 +213,6 @@ class ReleaseLegalHold(Command, frozen=True, tag=184):
 class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
     """Adds the payloads of already ended executions to the legal hold that was placed at `since`."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     name: str
     since: float
@@ -250,7 +243,6 @@ class RequestErasure(Command, frozen=True, tag=186):
     and the leader retries.
     """
 
-    feature_level = DATA_SUBJECTS_LEVEL
     tenant: str
     number: int
     subject: bytes
@@ -313,7 +305,6 @@ def erasure_number_for(state: State, tenant: str, subject: bytes, key: str) -> i
 
 
 class _ErasureCommand(Command, frozen=True):
-    feature_level: ClassVar[int] = DATA_SUBJECTS_LEVEL
     tenant: str
     number: int
 
@@ -529,8 +520,6 @@ class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
     Such a node may receive keys. If it is removed before it scrubs its disk, the receipts must list it.
     """
 
-    feature_level = DATA_SUBJECTS_LEVEL
-
     def apply(self, context: ApplyContext) -> None:
         erasures, nodes = ERASURES.of(context.state), replica_nodes(context.state)
         for key in list(erasures.unfinished):
@@ -543,8 +532,6 @@ class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
 class StartScrub(Command, frozen=True, tag=193):
     """Starts a scrub and returns its number."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
-
     def apply(self, context: ApplyContext) -> int:
         return SCRUBS.of(context.state).start(context.now, replica_nodes(context.state))
 
@@ -555,7 +542,6 @@ class StartScrub(Command, frozen=True, tag=193):
 class ConfirmScrub(InternalCommand, frozen=True, tag=194):
     """Records that a node scrubbed its disk after the scrub started, or that it never had a key."""
 
-    feature_level = DATA_SUBJECTS_LEVEL
     node: str
     number: int
     has_no_keys: bool = False

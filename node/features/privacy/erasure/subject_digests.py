@@ -52,7 +52,7 @@ async def hash_request_subject(call: Call, subject: str, **stored_texts: str) ->
     `stored_texts` has the request's texts that will be stored, by field. Raises ApiError or Conflict, or RequestInvalid
     if there is no master key.
     """
-    if call.caller.carries:
+    if call.caller.change_request:
         return bytes.fromhex(subject.removeprefix(_FINGERPRINT))
     try:
         for field, text in stored_texts.items():

@@ -85,7 +85,7 @@ def effective_classification(
     state: State, tenant: str, written: WorkflowClassification
 ) -> WorkflowClassification | None:
     """Return a definition's classification without the `class` keys that are editor data."""
-    if written.is_sure:
+    if written.has_definite_tags:
         return written
     steps = {
         id: known

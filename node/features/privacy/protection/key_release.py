@@ -67,7 +67,7 @@ async def release_keys(
 
 def _may_read_credentials(coordinator: Coordinator, caller: Caller) -> bool:
     resource = PolicyResource("Class", CREDENTIALS.classes[0])
-    return not (caller.wants_masks or caller.carries) and _may(
+    return not (caller.wants_masks or caller.change_request) and _may(
         coordinator, caller, Permission.DATA_READ, resource
     )
 
@@ -87,7 +87,7 @@ def _why_withheld(
         return None
     if row.is_barred and not _may(coordinator, caller, Permission.DATA_HELD, TENANT):
         return "held"
-    if caller.wants_masks or caller.carries:  # The response to an approved change request is stored.
+    if caller.wants_masks or caller.change_request:  # The response to an approved change request is stored.
         return ""
     # The workflow chose the recipient of the signed link.
     if caller.method == LINK and caller is current_caller():

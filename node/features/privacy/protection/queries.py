@@ -20,7 +20,7 @@ class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
 
     method = "engine.marked"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     tenant: str
     locks: list[KeyScope]
     recorded: list[KeyScope]

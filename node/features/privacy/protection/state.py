@@ -20,7 +20,6 @@ from node.features.privacy.protection.key_rows import SUBJECTS as SUBJECTS
 from node.features.privacy.protection.key_rows import key_rows_of, tenant_of_key_row
 from node.features.privacy.protection.legal_holds import HELD_PAYLOADS as HELD_PAYLOADS
 from node.features.privacy.protection.legal_holds import HOLDS as HOLDS
-from node.schema.feature_levels import CLASSIFICATION_LEVEL
 from node.values.classified_format import DataClasses, merge_classes
 
 READ_LOG_PREFIX: Final = "read/"
@@ -41,7 +40,6 @@ class ClassifiedDataRead(Struct, frozen=True, array_like=True):
 class RecordRead(Command, frozen=True, tag=178):
     """Record the data classes that the caller is about to read, in the audit log and with each execution."""
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant_from = ("", "tenant")
     seen: dict[str, DataClasses]
     why: str
@@ -69,7 +67,6 @@ class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
     A running execution has made encrypted copies of them. The uploads in its inputs are listed when its row is created.
     """
 
-    feature_level = CLASSIFICATION_LEVEL
     tenant_from = ("row", tenant_of_key_row)
     row: bytes
     names: list[bytes]

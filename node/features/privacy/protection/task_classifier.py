@@ -338,7 +338,7 @@ class TaskClassifier(TaskTransform):
         return _merge_labels([self._read(reads), self._results.get(override_key(step), _NONE)])
 
     def _encrypt_output(self, step: int, value: bytes) -> bytes:
-        if is_built_in(self._plan.steps[step].step, RESTART, self._plan.level):
+        if is_built_in(self._plan.steps[step].step, RESTART, self._plan.language_version):
             return self._encrypt_next_inputs(step, value)
         label = self._results[step]
         encryptor = self._encryptor(label)

@@ -103,7 +103,7 @@ class TextParts:
         return PartialEncryptor(whole, self._plain, split)
 
     def _split_template(self, step: StepPlan, source: Any, whole: Encryptor) -> list[MaskableTextPart] | None:
-        if type(source) is not str or self._plan.level < 2:
+        if type(source) is not str or self._plan.language_version < 2:
             return None
         if "{{" not in source:
             return [MaskableTextPart(source)]
@@ -143,7 +143,7 @@ class TextParts:
     def _split_error(
         self, step: StepPlan | None, code: str, message: str, whole: Encryptor
     ) -> list[MaskableTextPart] | None:
-        if step is None or self._plan.level < 2:
+        if step is None or self._plan.language_version < 2:
             return status_parts(message, code, whole)
         if step.type == "fail":
             return self._split_template(step, _field(step.step.raw, "message"), whole)

@@ -233,7 +233,7 @@ async def export(call: Call, body: ExportPersonBody) -> AnyReply:
     headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
     reply = StreamReply(parts, content_type="application/zip", headers=headers)
     # The server sets these limits only for calls without an approval. `ValueCrypto` still authorizes each value.
-    if call.caller.carries:
+    if call.caller.change_request:
         stall_s = call.node.settings.stall_timeout_s
         reply.set_limits(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)
     return reply
@@ -266,7 +266,7 @@ async def _other_leaders(call: Call) -> tuple[list[LeaderCaller], list[str]]:
     leaders, omitted = list[LeaderCaller](), list[str]()
 
     async def call_without_epoch(call_leader: LeaderCaller, query: Any) -> Any:
-        with acting_as(replace(call.caller, epoch=ANY_EPOCH, carries=0)):
+        with acting_as(replace(call.caller, epoch=ANY_EPOCH, change_request=0)):
             return await call_leader(query)
 
     for name in (DEFAULT_PARTITION, *call.node.partitions.directory.partitions):
@@ -289,7 +289,7 @@ async def _stream(
     call: Call, head: dict[str, Any], write: Callable[[ExportDocument], ByteStream]
 ) -> AsyncIterator[bytes]:
     """Yield the archive. The first chunk is empty, so that errors before it can still set the HTTP status."""
-    caller = replace(call.caller, wants_masks=False, carries=0)  # this response is never stored
+    caller = replace(call.caller, wants_masks=False, change_request=0)  # this response is never stored
     with (
         call.server.singleton(_ScanLimiter).slot(),
         closing(ExportArchive(call.node.payloads.spool)) as archive,

@@ -170,8 +170,8 @@ def _scope_values(scope: Scope, plan: ControlPlan) -> Iterator[LocatedValue]:
         yield from _loop_values(progress, plan, _step_of(plan, segment), scope.path)
         for value in filter(None, (progress.outcome, *spawn_values(progress))):
             yield LocatedValue("state", _step_of(plan, segment), value, scope.path)
-    for segment, brought in (scope.brought or {}).items():
-        for value in filter(None, (brought.resume, brought.edited)):
+    for segment, fork_progress in (scope.inherited or {}).items():
+        for value in filter(None, (fork_progress.resume, fork_progress.edited)):
             yield LocatedValue("state", _step_of(plan, segment), value, scope.path)
 
 

@@ -169,7 +169,7 @@ class ListExecutionIds(Query[tuple[list[tuple[str, str]], str | None]], frozen=T
     async def execute(self, leader: Coordinator) -> tuple[list[tuple[str, str]], str | None]:
         require_complete_history(leader)
         caller = current_caller()
-        with acting_as(caller and replace(caller, asks="")):
+        with acting_as(caller and replace(caller, permission="")):
             page = await leader.executions.page(workflow=self.workflow, cursor=self.cursor, limit=self.limit)
         return [(each.id, each.workflow_id) for each in page.items], page.cursor
 

@@ -193,7 +193,7 @@ async def _workflows(reader: SubjectDataReader) -> tuple[dict[str, list[str]], b
     found: dict[str, list[str]] = {}
     for id, workflow in (await ask(ListExecutionIds(None, None, checked_workflows_max)))[0]:
         found.setdefault(workflow, []).append(id)
-    with acting_as(caller and replace(caller, asks="")):  # hidden workflows are counted too
+    with acting_as(caller and replace(caller, permission="")):  # hidden workflows are counted too
         registered, more = await ask(ListWorkflows(checked_workflows_max))
     return found | {each.id: [] for each in registered if each.id not in found}, more is None
 

@@ -279,7 +279,7 @@ def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Targe
     for id in filter(steps.__contains__, _prefixes(at)):
         head, step, rest = ("workflow", "nodes", steps[id]), workflow["nodes"][steps[id]], at[len(id) + 1 :]
         if path := path_in(step.get("data"), rest):
-            target = _data_target(step, path, is_level_2=str(workflow.get("language")) == "2")
+            target = _data_target(step, path, is_v2=str(workflow.get("language")) == "2")
             return target._replace(path=(*head, "data", *path))
         if rest.startswith("policy.") and (path := path_in(step, rest)):
             return _Target((*head, *path), is_executable=_has_key(path[1:]))
@@ -304,16 +304,16 @@ def _schedule_target(schedule: Tree, path: Path) -> _Target:
     return _Target((), is_executable=is_trigger)
 
 
-def _data_target(step: Tree, path: Path, *, is_level_2: bool) -> _Target:
+def _data_target(step: Tree, path: Path, *, is_v2: bool) -> _Target:
     if use := next(custom_type_uses({"nodes": [step]}), None):
         target = _package_target(use.type, path[1:] if step.get("type") == "task" else path)
-        return target._replace(has_templates=is_level_2)
+        return target._replace(has_templates=is_v2)
     is_client = step.get("type") == "http" and path == ("client",)
     is_executable = is_expression(step, path) or (step.get("type"), path[0]) == ("analytics", "sql")
     is_executable = is_executable or (
-        not is_level_2 and str(path[0]).lower() in ("expression", "condition", "cases")
+        not is_v2 and str(path[0]).lower() in ("expression", "condition", "cases")
     )
-    return _Target((), is_level_2, is_executable, "http" if is_client else "")
+    return _Target((), is_v2, is_executable, "http" if is_client else "")
 
 
 def _package_target(step_type: str, path: Path) -> _Target:

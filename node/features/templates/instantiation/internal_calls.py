@@ -29,7 +29,9 @@ async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> R
     stored_call = CapturedCall(route.name, method, path, "application/json" if body else "", body, headers)
     request = ReplayedRequest(stored_call, call.caller.request_id)
     request.remote = call.caller.address
-    inner = Call(cast(ApiRequest, request), route, parameters, call.server, replace(call.caller, asks=""))
+    inner = Call(
+        cast(ApiRequest, request), route, parameters, call.server, replace(call.caller, permission="")
+    )
     with acting_as(call.caller):  # restores the caller afterwards
         reply = await call.server.dispatch_inner(inner)
     if not isinstance(reply, Reply):

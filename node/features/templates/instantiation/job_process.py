@@ -85,7 +85,7 @@ def _instantiate(job: TemplateJob, template: Template, answers: Tree) -> BuiltWo
         **_requirement_fields(job, workflow, schedule),
         workflow=_json(workflow),
         unanswered=[each.name for each in missing_parameters(parameters, given)],
-        told={"schedule": _json(schedule)},
+        response_fields={"schedule": _json(schedule)},
     )
 
 
@@ -117,7 +117,7 @@ def _merge_update(job: TemplateJob, template: Template, answers: Tree) -> BuiltW
         **_requirement_fields(job, workflow, update.schedule),
         workflow=text.encode(),
         unanswered=[each.name for each in update.unanswered],
-        told={name: as_json(value).encode() for name, value in response_fields.items()},
+        response_fields={name: as_json(value).encode() for name, value in response_fields.items()},
         is_current=is_current,
         open=unresolved,
         failed=[f"sample {name}: {each.why}" for name, each in verdicts.items() if not each.passed],

@@ -66,7 +66,7 @@ class BuiltWorkflow(Struct, frozen=True, tag=True, kw_only=True):
     needs: WorkflowRequirements
     lacks: list[MissingRequirement]
     unanswered: list[str]
-    told: dict[str, bytes]
+    response_fields: dict[str, bytes]
     is_current: bool = False
     open: list[str] = []
     failed: list[str] = []

@@ -84,7 +84,7 @@ async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
     version = msgspec.json.decode(existing["version"]) if existing else None
     response: TemplateUse = {
         **_response_fields(id, built, missing),
-        "schedule": Raw(built.told["schedule"]),
+        "schedule": Raw(built.response_fields["schedule"]),
         "registered": None,
         "existing_version": version,
     }
@@ -134,7 +134,7 @@ async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
         results=results,
     )
     missing = await find_missing_requirements(call, built, view.id)
-    encoded: dict[str, Any] = {name: Raw(value) for name, value in built.told.items()}
+    encoded: dict[str, Any] = {name: Raw(value) for name, value in built.response_fields.items()}
     response: TemplateUpdate = {
         **_response_fields(view.id, built, missing),
         "template_changes": encoded["template_changes"],
@@ -192,7 +192,9 @@ def _as_reader(call: Call) -> Iterator[None]:
     """Authorize the enclosed lookups with read permission only, and without approval."""
     caller = call.caller
     with acting_as(
-        replace(caller, asks=Permission.WORKFLOWS.value, agreed=(DRY_RUN,)) if caller.asks else caller
+        replace(caller, permission=Permission.WORKFLOWS.value, agreed=(DRY_RUN,))
+        if caller.permission
+        else caller
     ):
         yield
 
@@ -241,7 +243,7 @@ async def _run_job[T: (BuiltWorkflow, PreparedSampleRun)](
         name=source.entry.name,
         files=source.files,
         answers=msgspec.json.encode(answers),
-        packages=list((await call.node.catalog.shelf()).values()),
+        packages=list((await call.node.catalog.current()).values()),
         loaded=[each["name"] for each in call.node.step_types()],
         **more,
     )

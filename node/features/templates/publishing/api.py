@@ -16,7 +16,6 @@ from node.authorization.permissions import Permission
 from node.cluster.payloads.offload import offload_if_large
 from node.features.templates.publishing.queries import GetExecutionSample
 from node.features.templates.publishing.responses import ExecutionSampleView, FoundSecrets
-from node.schema.feature_levels import TEMPLATES_LEVEL
 
 searched_texts_max: Final = 20_000
 
@@ -41,7 +40,6 @@ async def get_drawn_sample(call: Call) -> AnyReply:
     Classified values are withheld, even from callers who are allowed to see them.
     """
     call.query()
-    call.check_level(TEMPLATES_LEVEL, "samples of executions")
     encoded = (await call.call_leader(GetExecutionSample(await execution_id_of(call)))).drawn
     return Reply(await offload_if_large(len(encoded), lambda: value_json(encoded) + b"\n"))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -250,7 +250,6 @@ class RetryDelivery(Mutation[None], frozen=True, tag=495):
     """Retries the failed execution of a repeated delivery, unless it was resent. Raises `Forbidden` or `Overloaded`."""
 
     allowed_callers = "any node"
-    feature_level: ClassVar[int] = LEVEL_0_23
     tenant: str
     name: str
     execution_id: str

@@ -12,7 +12,6 @@ from node.cluster.rpc.queries import Mutation, Query
 from node.coordinator.leader.chunked_scan import scan_in_chunks
 from node.coordinator.leader.security.authorizer import workflow_of
 from node.features.triggers.failure_handlers import state as tables
-from node.schema.feature_levels import LEVEL_0_23
 from node.schema.json_fields import Doc, NullIfEmpty, Timestamp, schema_name
 from thaiyyal.api.workflows.names import split_name
 
@@ -52,7 +51,6 @@ class GetFailureHandler(Query[FailureHandlerView], frozen=True, tag=1):
 
     method = "engine.failure_handlers"
     allowed_callers = "any node"
-    feature_level = LEVEL_0_23
     tenant: str
 
     async def execute(self, leader: Coordinator) -> FailureHandlerView:

@@ -15,7 +15,6 @@ from node.coordinator.state.row_movers import RowMover
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.language.versions.calls import FAILURE_HANDLER_INPUTS, SubWorkflowCall
-from node.schema.feature_levels import LEVEL_0_23
 from thaiyyal.api.workflows.names import split_name
 
 pending_failures_max: Final = 10_000
@@ -125,7 +124,6 @@ def give_up(context: ApplyContext, tenant: str, id: str) -> None:
 class SetDefaultFailureHandler(Command, frozen=True, tag=500):
     """Sets a tenant's default failure handler, or removes it if `workflow` is empty."""
 
-    feature_level = LEVEL_0_23
     tenant: str
     workflow: str
     by: str
@@ -143,7 +141,6 @@ class SetDefaultFailureHandler(Command, frozen=True, tag=500):
 class RecordHandlerStarts(InternalCommand, frozen=True, tag=501):
     """Records attempts to start failure handlers, as (tenant, ID, problem). A handler without a problem has started."""
 
-    feature_level = LEVEL_0_23
     tenant_from = ("attempts", "tenant")
     attempts: list[tuple[str, str, str]]
 

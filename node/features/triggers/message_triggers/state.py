@@ -25,7 +25,7 @@ from node.features.triggers.message_triggers.rows import (
     TriggerPartition,
 )
 from node.features.triggers.rows import Key, log_number_at
-from node.schema.feature_levels import LEVEL_0_24, PACKAGES_LEVEL
+from node.schema.feature_levels import LEVEL_0_24
 
 _CHANGED: Final = "the schedule was changed in the meantime"
 
@@ -107,7 +107,6 @@ def apply_ledger_step(t: Transition, key: Key, step: LedgerStep, start: TriggerS
 class OpenReadSessionCommand(InternalCommand, frozen=True, tag=350):
     """Opens a read session, which makes the node the only holder of the partition."""
 
-    feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
     name: str
     partition: str
@@ -128,7 +127,6 @@ class OpenReadSessionCommand(InternalCommand, frozen=True, tag=350):
 class AdvanceLedgerCommand(InternalCommand, frozen=True, tag=351):
     """Applies a step that starts no execution. Other steps are part of a `Start` command."""
 
-    feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
     name: str
     step: LedgerStep
@@ -145,7 +143,6 @@ class ReleaseMessagesCommand(InternalCommand, frozen=True, tag=352):
     It is rejected if a newer session has taken over their keys.
     """
 
-    feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
     name: str
     partition: str
@@ -168,7 +165,6 @@ class UpdatePartitionsCommand(InternalCommand, frozen=True, tag=353):
     as the partition limit allows.
     """
 
-    feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
     name: str
     stamp: int
@@ -229,7 +225,6 @@ class ClearLossCommand(Command, frozen=True, tag=631):
 class SeekTriggerCommand(Command, frozen=True, tag=354):
     """Continues after `position`, or else from the starting point `at`. If `partition` is None, all are moved."""
 
-    feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
     name: str
     partition: str | None

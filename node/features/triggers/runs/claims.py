@@ -13,11 +13,10 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.cluster.members import PauseInfo
 from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.executions.execution import Gate
-from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.executions.trigger_origin import UNLIMITED, TriggerOrigin
 from node.coordinator.state.flow_control.slots import TURN
 from node.coordinator.state.state import State
 from node.features.triggers.backlog import backlog_of, is_too_large
-from node.features.triggers.definition import UNLIMITED
 from node.features.triggers.message_triggers.ledger import LedgerStep
 from node.features.triggers.message_triggers.losses import queues_everything
 from node.features.triggers.message_triggers.state import apply_ledger_step, is_next_step

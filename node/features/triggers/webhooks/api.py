@@ -51,7 +51,7 @@ from node.features.triggers.webhooks.responses import (
     WebhookResponse,
 )
 from node.language import codec
-from node.schema.feature_levels import LEVEL_0_23, LEVEL_0_24
+from node.schema.feature_levels import LEVEL_0_24
 from node.schema.json_fields import Doc, Envelope, schema_name
 from node.schema.pages import Page
 from node.system import clocks
@@ -123,7 +123,6 @@ async def put_webhook(call: Call, body: WebhookBody, *, if_revision: IfRevision 
 
     A webhook is also listed as a schedule, whose routes pause it, resume it and rotate its URL.
     """
-    call.check_level(LEVEL_0_23, "webhooks")
     try:
         view = await save_schedule(call, to_schedule(body), if_revision, only_webhook=True)
     except (ApiError, NotFound, RequestInvalid) as error:
@@ -175,7 +174,6 @@ async def delete_webhook(
 
 async def _deliveries(call: Call, id: str | None = None) -> tuple[ScheduleView, list[DeliveryView]]:
     call.query()
-    call.check_level(LEVEL_0_23, "lists of deliveries")
     webhook = await _webhook(call)
     return webhook, await call.call_leader(ListDeliveries(call.caller.tenant, webhook.name, id))
 
@@ -273,7 +271,6 @@ async def resend_delivery(call: Call, body: ResendBody) -> AnyReply:
 )
 async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse:
     """Create a temporary URL that captures requests for 10 minutes, as sample data. It starts nothing."""
-    call.check_level(LEVEL_0_23, "test calls")
     if body.webhook is not None:
         await _webhook(call, body.webhook)
     token, caller = token_hex(16), call.caller
@@ -285,7 +282,6 @@ async def listen_for_test_call(call: Call, body: ListenBody) -> TestCallResponse
 async def get_test_call(call: Call) -> TestCallResponse:
     """Get the latest request that a temporary URL has captured. Only the user who created the URL can read it."""
     call.query()
-    call.check_level(LEVEL_0_23, "test calls")
     token, caller = call.parameters["id"], call.caller
     listener = await call.call_leader(GetTestCall(caller.tenant, token, caller.subject))
     return await _test_call_response(call, token, listener)

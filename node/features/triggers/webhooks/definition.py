@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from node.api.requests.bodies import InputsObject
 from node.api.requests.workflow_names import LabelName, WorkflowName
+from node.coordinator.state.executions.trigger_origin import UNLIMITED
 from node.features.triggers.definition import (
-    UNLIMITED,
     DurationText,
     OnConflict,
     ScheduleBody,

@@ -106,7 +106,7 @@ class MigrationFit:
 
     def _check_execution(self) -> None:
         check_continues(self._x, self._versions)
-        if self._old.program.level != self._new.program.level:
+        if self._old.program.language_version != self._new.program.language_version:
             raise CannotMigrate("language")
         if len(self._x.journal) >= self._state.limits.journal_max:
             raise CannotMigrate("history_full")

@@ -209,8 +209,8 @@ def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
     x.outputs = {versions.steps[step]: value for step, value in fit.past.results.items()}
     x.kept = x.kept and {at: saved for at, saved in x.kept.items() if at in fit.segment_map}
     x.doubts = x.doubts and {at: end for at, end in x.doubts.items() if at in fit.segment_map}
-    if x.brought:
-        x.brought = _migrate_fork_state(x.brought, versions)
+    if x.inherited:
+        x.inherited = _migrate_fork_state(x.inherited, versions)
     renumberer.by_segment(x, fit.segment_map.__getitem__)
     calls = fit.call_steps
     bodies = [
@@ -296,10 +296,10 @@ class _Renumberer:
             outputs={versions.steps[step]: value for step, value in old.outputs.items()},
             chosen=old.chosen and [versions.edges[at] if at >= 0 else ~map_segment(~at) for at in old.chosen],
         )
-        if old.brought:
-            body.brought = {
+        if old.inherited:
+            body.inherited = {
                 map_segment(at): replace(each, given=tuple([versions.steps[step] for step in each.given]))
-                for at, each in old.brought.items()
+                for at, each in old.inherited.items()
             }
         for at in segments:
             body.phases[after.local[map_segment(at)]] = old.phases[before.local[at]]

@@ -34,7 +34,7 @@ class SettledSteps:
         self._x, self._old = x, versions.old
         self._chosen = frozenset(x.chosen or ())
         self.settled = set(x.migrated.given if x.migrated is not None else ())
-        self.settled.update(*[each.given for each in (x.brought or {}).values()])
+        self.settled.update(*[each.given for each in (x.inherited or {}).values()])
         for segment in versions.old.root:
             if x.phases[versions.old.program.local[segment.index]] & PHASE_MASK in (
                 SegmentPhase.DONE,
@@ -120,7 +120,7 @@ class MigrationLayout:
         self.skipped: set[int] = set()
         """Steps that are skipped."""
         self._waits_for: dict[int, int] = {}  # Maps a segment to an upstream step that has yet to run.
-        if program.level == 1:
+        if program.language_version == 1:
             last = max([*self._done, *started], default=-1)
             settled = {versions.steps[step] for step in past.settled if step in versions.steps}
             self.skipped = {step for step in settled if step < last and step not in self._done}
@@ -176,7 +176,7 @@ class MigrationLayout:
         if not remaining:
             has_results = any(step in self._done for step in segment.steps)
             self.phases[program.local[at]] |= (
-                SegmentPhase.DONE if has_results or program.level == 1 else SegmentPhase.SKIPPED
+                SegmentPhase.DONE if has_results or program.language_version == 1 else SegmentPhase.SKIPPED
             )
             self._follow_edges(segment)
             return
@@ -204,7 +204,7 @@ class MigrationLayout:
 
     def _is_reached(self, segment: SegmentPlan, position: int) -> bool:
         program, step = self._new.program, segment.steps[position]
-        if program.level == 1:
+        if program.language_version == 1:
             return step not in self.skipped
         if position == 0:
             return (
@@ -231,7 +231,7 @@ class MigrationLayout:
         for edge in program.edges_out[segment.index]:
             self.joins[edge.target] = self.joins.get(edge.target, program.in_degree[edge.target]) - 1
             if source is None:
-                is_live = program.level == 1
+                is_live = program.language_version == 1
             elif has_failed:
                 is_live = edge.number in segment.error_edges
             else:

@@ -119,7 +119,7 @@ def register_gained(x: Execution, old: IndexedPlan, steps: list[str]) -> None:
 def check_deadline(x: Execution, versions: VersionPair, now: float) -> float | None:
     """Return the time that remains until the new deadline, 0 if none runs, or None if the deadline is unchanged."""
     limit_s = versions.new.program.plan.max_execution_time_s or 0.0
-    if versions.new.program.level == 1 or limit_s == x.timeout_s:
+    if versions.new.program.language_version == 1 or limit_s == x.timeout_s:
         return None
     if not limit_s or x.gate in _BEFORE_DEADLINE or x.pending_start is not None:
         return 0.0

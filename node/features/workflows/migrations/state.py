@@ -34,7 +34,6 @@ from node.features.workflows.migrations.function_replay import ReplayedCalls, is
 from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
 from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
 from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
-from node.schema.feature_levels import MIGRATIONS_LEVEL
 from node.schema.json_fields import Count, Doc, Flattened, schema_name
 
 migration_held_max: Final = 100
@@ -202,7 +201,6 @@ def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
 class CreateMigration(Command, frozen=True, tag=320):
     """Stores a new migration. Repeating it with the same ID changes nothing."""
 
-    feature_level = MIGRATIONS_LEVEL
     tenant: str
     migration: Migration
 
@@ -242,7 +240,6 @@ class EndMigration(Command, frozen=True, tag=321):
     An empty `outcome` means that all executions were processed.
     """
 
-    feature_level = MIGRATIONS_LEVEL
     tenant: str
     workflow_id: str
     id: str
@@ -272,7 +269,6 @@ class EndMigration(Command, frozen=True, tag=321):
 class ClearMigration(InternalCommand, frozen=True, tag=323):
     """Deletes the progress rows of an ended migration, and resumes the executions that it paused."""
 
-    feature_level = MIGRATIONS_LEVEL
     tenant: str
     id: str
 
@@ -300,7 +296,6 @@ class MoveExecutions(InternalCommand, frozen=True, tag=322):
     An execution is paused until its running attempts have ended.
     """
 
-    feature_level = MIGRATIONS_LEVEL
     tenant: str
     id: str
     target: bytes

@@ -57,7 +57,7 @@ def diff_plans(old: Plan, new: Plan) -> MigrationDiff:
         _ports(old),
         _ports(new),
         [use.step for use in old.state_uses if use.changes],
-        ["*"] if new.level == 1 or "any context" in reads else named,
+        ["*"] if new.language_version == 1 or "any context" in reads else named,
     )
 
 
@@ -67,13 +67,13 @@ def _step_semantics(plan: Plan) -> dict[str, object]:
     for segment in plan.segments:
         for step in [plan.steps[index] for index in segment.steps]:
             # The segment's includes the guards.
-            policy = step.step.policy if plan.level == 1 else segment.policy
+            policy = step.step.policy if plan.language_version == 1 else segment.policy
             found[step.id] = step_fingerprint(plan, step), replace(policy or StepPolicy(), labels={})
     return found
 
 
 def _ports(plan: Plan) -> PlanPorts:
-    later = [step for segment in plan.segments for step in segment.steps[1:] if plan.level > 1]
+    later = [step for segment in plan.segments for step in segment.steps[1:] if plan.language_version > 1]
     inside = {step: [port for _, port in plan.steps[step].sources] for step in later}
     return PlanPorts(
         {edge: port for exits in plan.exits.values() for edge, _, port in exits},

@@ -28,7 +28,6 @@ from node.features.workflows.registry import state
 from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
 from node.features.workflows.registry.state import SIGNERS, SigningKey
 from node.identity.sshsig import SshFormatError, SshSignature, fingerprint, read_signatures
-from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.schema.json_fields import Flattened, schema_name
 from node.values.fields import Plain
 
@@ -47,7 +46,7 @@ class GetVersionUpTo(Query[WorkflowView], frozen=True):
 
     method = "engine.version_up_to"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     workflow_id: str
     version: int
 
@@ -150,7 +149,6 @@ class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
     The leader derives the ID, definition and signers from the file and its signatures.
     """
 
-    feature_level = SIGNED_WORKFLOWS_LEVEL
     allowed_callers = "any node"
     file: Plain
     signatures: tuple[str, ...]

@@ -14,7 +14,6 @@ from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.row_movers import RowLimit, RowMover
 from node.coordinator.state.tables import Rows, Table
-from node.schema.feature_levels import SIGNED_WORKFLOWS_LEVEL
 from node.schema.json_fields import Doc, JsonName, Timestamp
 
 
@@ -59,7 +58,6 @@ SIGNERS: Final = Table(
 class AddSigningKey(Command, frozen=True, tag=173):
     """Adds a key under a signer's name. Repeating it changes nothing."""
 
-    feature_level = SIGNED_WORKFLOWS_LEVEL
     tenant: str
     name: str
     fingerprint: str
@@ -98,7 +96,6 @@ class AddSigningKey(Command, frozen=True, tag=173):
 class RemoveSigningKey(Command, frozen=True, tag=174):
     """Removes a key, or all keys of the name if `fingerprint` is empty. Registered versions are not affected."""
 
-    feature_level = SIGNED_WORKFLOWS_LEVEL
     tenant: str
     name: str
     fingerprint: str

@@ -55,7 +55,7 @@ class GetLabels(Query[LabelsView], frozen=True, tag=1):
 
     method = "engine.releases"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     workflow_id: str
 
     async def execute(self, leader: Coordinator) -> LabelsView:
@@ -68,7 +68,7 @@ class GetVersionUsage(Query[WorkflowNodeUsage], frozen=True, tag=2):
 
     method = "engine.releases"
     allowed_callers = "any node"
-    is_near = True
+    allows_local_read = True
     workflow_id: str
 
     async def execute(self, leader: Coordinator) -> WorkflowNodeUsage:

@@ -34,7 +34,6 @@ from node.coordinator.state.state import State
 from node.features.workflows.releases import canary_analysis, release_progress
 from node.features.workflows.releases.canary_counts import count_slow, counts_of
 from node.features.workflows.releases.table import COUNTS, CountsKey
-from node.schema.feature_levels import LABELS_LEVEL
 from thaiyyal.api.workflows.names import LIVE, VersionPin
 
 _REFUSED_STARTS_MAX: Final = 16  # remembered per slice
@@ -46,7 +45,6 @@ class LabelCommand(Command, frozen=True):
     The response is the workflow.
     """
 
-    feature_level = LABELS_LEVEL
     workflow: str
     label: str
     seen_at: int
@@ -263,7 +261,6 @@ class RollBack(LabelCommand, frozen=True, tag=304):
 class ApplyCanaryVerdict(Command, frozen=True, tag=305):
     """Apply the leader's verdict on a canary release, if the counters still lead to the same action."""
 
-    feature_level = LABELS_LEVEL
     workflow: str
     number: int
     version: int
@@ -296,7 +293,6 @@ class SetSlowThreshold(InternalCommand, frozen=True, tag=306):
     It is stored with the release, because a slice cannot read the durations of other slices.
     """
 
-    feature_level = LABELS_LEVEL
     workflow: str
     number: int
     slow_s: float
@@ -312,7 +308,6 @@ class SetSlowThreshold(InternalCommand, frozen=True, tag=306):
 class CountSlow(InternalCommand, frozen=True, tag=307):
     """Count running executions that have exceeded their release's threshold for slow executions."""
 
-    feature_level = LABELS_LEVEL
     tenant_from = ("ids", "execution")
     ids: list[str]
 
@@ -329,7 +324,6 @@ class CountSlow(InternalCommand, frozen=True, tag=307):
 class DropReleaseCounts(InternalCommand, frozen=True, tag=308):
     """Delete the per-slice counters of ended releases, which store the totals themselves."""
 
-    feature_level = LABELS_LEVEL
     tenant_from = ("keys", "workflow")
     keys: list[CountsKey]
 
@@ -355,7 +349,6 @@ def _running(state: State, key: str, number: int) -> CanaryRelease:
 class CountRefusedStart(InternalCommand, frozen=True, tag=309):
     """Count a start that a release's new version rejected and that the old version would have accepted."""
 
-    feature_level = LABELS_LEVEL
     workflow_id: str
     number: int
     start: str  # a digest of its idempotency key, or else of its id

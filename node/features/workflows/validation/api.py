@@ -127,7 +127,7 @@ async def validate(call: Call) -> ValidationReport:
     also lists what currently prevents this cluster from running it for the caller.
     """
     kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
-    check = partial(call.node.check, packages=await call.node.catalog.shelf())
+    check = partial(call.node.check, packages=await call.node.catalog.current())
     if kind in _YAML_TYPES:
         return await asyncio.to_thread(_validate_yaml, await call.any_body(), check)
     fields = await call.read(ValidateBody)

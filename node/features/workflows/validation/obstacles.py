@@ -25,7 +25,7 @@ from node.language.policies.placement import describe_placement, format_start_op
 from node.language.policies.policy import required_labels
 from node.language.policies.regions import REGION
 from node.language.steps.base import NamedClient, Settings, Step
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.steps.url_rules import UrlRefused, check_url, refusal_without_secrets
 from node.language.v2.shapes import has_template
 from node.language.v2.step_types import SHAPES
@@ -91,7 +91,11 @@ class ObstacleChecker:
     def _check_level(self) -> None:
         for need in feature_requirements_of(self._plan.definition, self._plan.control()):
             if need.level > self._cluster.level:
-                outdated = [id for id, level in sorted(self._cluster.levels.items()) if level < need.level]
+                outdated = [
+                    id
+                    for id, language_version in sorted(self._cluster.levels.items())
+                    if language_version < need.level
+                ]
                 advice = (
                     f"Upgrade {self._describe_nodes(outdated)}."
                     if outdated
@@ -174,7 +178,7 @@ class ObstacleChecker:
     def _with_sandbox(self, segment: SegmentPlan, workers: list[CandidateWorker]) -> list[CandidateWorker]:
         """Return the workers that have a sandbox, if the segment needs one. Report an obstacle if none has."""
         steps = (self._plan.steps[index].step for index in segment.steps)
-        python = next((step for step in steps if is_python(step.type, self._plan.level)), None)
+        python = next((step for step in steps if is_python(step.type, self._plan.language_version)), None)
         if python is None or not self._cluster.requires_sandbox:
             return workers
         capabilities = self._cluster.means
@@ -242,14 +246,18 @@ class ObstacleChecker:
     def _check_step(
         self, step: Step, workers: Sequence[CandidateWorker], all_workers: Sequence[CandidateWorker]
     ) -> None:
-        path, data, level = f"nodes[{step.index}].data", step.raw or {}, self._plan.level
+        path, data, language_version = (
+            f"nodes[{step.index}].data",
+            step.raw or {},
+            self._plan.language_version,
+        )
         definition = self._plan.definition
         connection = definition.connection_of(step)
         if pin := definition.package_of(step):
             self._check_package(pin, f"nodes[{step.index}].type", workers)
         elif step.type == "http":
             self._check_workers(workers, lambda capabilities: self._http_findings(step, capabilities))
-        elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
+        elif language_version == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
             advice = (
                 "Run `thaiyyal-node self python -m pip install 'thaiyyal-node[excel]'` on that node, and "
                 "restart it."
@@ -259,10 +267,12 @@ class ObstacleChecker:
             self._check_workers(
                 workers, lambda capabilities: iter(() if "excel" in capabilities.extras else [missing])
             )
-        elif step.type == "task" and level == 2 and not has_template(data.get("step")):
+        elif step.type == "task" and language_version == 2 and not has_template(data.get("step")):
             self._check_module(str(data.get("step")), f"{path}.step", all_workers)
-        elif step.overrides_builtin or step.type not in (SHAPES if level == 2 else LEVEL1):
-            self._check_module(step.type, f"nodes[{step.index}].type", all_workers if level == 2 else workers)
+        elif step.overrides_builtin or step.type not in (SHAPES if language_version == 2 else V1_STEP_TYPES):
+            self._check_module(
+                step.type, f"nodes[{step.index}].type", all_workers if language_version == 2 else workers
+            )
         if connection and (own := definition.parameters_of(step)) is not None:
             self._check_connection(
                 connection, own[1].connection, f"{definition.fields_of(step)[1]}.connection"
@@ -297,7 +307,7 @@ class ObstacleChecker:
         planning. In version 1, the leader treats an unknown step as a write, which changes the plan only for a pure
         step.
         """
-        leader, is_whole = self._cluster.leader, self._plan.level == 2
+        leader, is_whole = self._cluster.leader, self._plan.language_version == 2
         is_pure = any(capabilities.step_types.get(name) == "pure" for capabilities in self._cluster.means)
         nodes = {worker.id: worker for worker in workers}
         is_labelled = bool(self._plan.definition.required_labels)  # The leader then plans without modules.
@@ -384,13 +394,13 @@ class ObstacleChecker:
                 yield from self._secret_findings(
                     secret, ValidationFinding(f"{path}.client", "", ""), capabilities
                 )
-        if self._plan.level == 2 and has_template(url):
+        if self._plan.language_version == 2 and has_template(url):
             origin = _ORIGIN.match(url)
             if named is None and origin is None:
                 return
             url = "" if named is not None or origin is None else origin[1]
         try:
-            url = request_url_of({"url": url}, named) if self._plan.level == 2 else url
+            url = request_url_of({"url": url}, named) if self._plan.language_version == 2 else url
             check_url(url, rules)
         except StepFailed as error:
             yield ValidationFinding(f"{path}.url", str(error), "url_refused")

@@ -105,9 +105,9 @@ class _Preflight:
 
     async def check(self, payload: bytes, *, is_inline: bool = False) -> tuple[PreflightResult, Plan | None]:
         result, plan = await asyncio.to_thread(self._check_steps, payload)
-        if plan is None or plan.level == 1:
+        if plan is None or plan.language_version == 1:
             return result, plan
-        needs_permission = is_inline and bool(self._call.caller.asks)
+        needs_permission = is_inline and bool(self._call.caller.permission)
         for step in plan.definition.steps:
             if step.type == "sub_workflow":
                 location = f"nodes[{step.index}].data.workflow_id"
@@ -184,7 +184,7 @@ class _Preflight:
                     "Use one that exists.",
                 )
             else:
-                hidden = ", or you do not have permission to see it" if self._call.caller.asks else ""
+                hidden = ", or you do not have permission to see it" if self._call.caller.permission else ""
                 text, advice = (
                     f"no workflow {name[:200]} is registered{hidden}",
                     "Register a workflow with this id.",

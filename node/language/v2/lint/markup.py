@@ -45,7 +45,7 @@ def markup_templates(definition: Definition, step: Step) -> Iterator[tuple[str, 
     path, data = f"nodes[{step.index}].data", step.data or {}
     if own := definition.parameters_of(step):
         yield from _strings(path, data, step_place(own[1].schema, step.type))
-    elif step.type == "http" or is_respond_step(step, definition.level):
+    elif step.type == "http" or is_respond_step(step, definition.language_version):
         yield from _strings(
             f"{path}.body", data.get("body"), body_place(data, is_response=step.type != "http")
         )

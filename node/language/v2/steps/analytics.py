@@ -24,9 +24,9 @@ PARAM_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
 _INT64_MAX: Final = 2**63 - 1
 
 
-def is_analytics_step(step: Step, level: int) -> bool:
+def is_analytics_step(step: Step, language_version: int) -> bool:
     """Return whether this is the built-in `analytics` step, not a custom step with the same name."""
-    return step.type == ANALYTICS and level > 1 and not step.overrides_builtin
+    return step.type == ANALYTICS and language_version > 1 and not step.overrides_builtin
 
 
 def check_analytics_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

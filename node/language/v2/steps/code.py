@@ -42,9 +42,9 @@ class _Response(msgspec.Struct):
     repeats: list[tuple[_Count, _Count]] = []
 
 
-def is_code_step(step: Step, level: int = 2) -> bool:
+def is_code_step(step: Step, language_version: int = 2) -> bool:
     """Return whether the step has the built-in type `code`."""
-    return step.type == CODE and level > 1 and not step.overrides_builtin
+    return step.type == CODE and language_version > 1 and not step.overrides_builtin
 
 
 def function_type_name(data: Mapping[str, Any] | None) -> str:

@@ -16,9 +16,9 @@ RACE: Final = "race"
 RESTART: Final = "restart"
 
 
-def is_built_in(step: Step, type_name: str, level: int = 2) -> bool:
+def is_built_in(step: Step, type_name: str, language_version: int = 2) -> bool:
     """Return whether the step has this built-in type, and not a custom type with the same name."""
-    return step.type == type_name and level > 1 and not step.overrides_builtin
+    return step.type == type_name and language_version > 1 and not step.overrides_builtin
 
 
 def run_race(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:

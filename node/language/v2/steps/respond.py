@@ -34,9 +34,9 @@ _RESERVED_HEADER: Final = re.compile(
 _SCRIPT_TYPE: Final = re.compile("(java|ecma|j|live)script|wasm", re.IGNORECASE)
 
 
-def is_respond_step(step: Step, level: int) -> bool:
+def is_respond_step(step: Step, language_version: int) -> bool:
     """Return whether this is the built-in `respond` step, not a custom step with the same name."""
-    return step.type == RESPOND and level > 1 and not step.overrides_builtin
+    return step.type == RESPOND and language_version > 1 and not step.overrides_builtin
 
 
 def is_script_type(content_type: str) -> bool:

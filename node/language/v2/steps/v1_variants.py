@@ -14,7 +14,7 @@ from node.language.steps.array_shapes import run_range, run_zip
 from node.language.steps.base import RunFunction, RunState, Services, Step, StepFailed
 from node.language.steps.extract_transform import run_extract
 from node.language.steps.operations import run_operation
-from node.language.steps.schema import run_schema_validator_level2
+from node.language.steps.schema import run_schema_validator_v2
 from node.language.steps.state import run_accumulator, run_context_constant, run_context_variable, run_counter
 from node.language.v2.expressions import operators
 from node.language.v2.expressions.missing_fields import field_hint
@@ -99,7 +99,7 @@ def run_extract_of_fields(step: Step, inputs: Sequence[Value], state: RunState, 
     return run_extract(step, inputs, state, services)
 
 
-def _with_values_of_level2(run: RunFunction) -> RunFunction:
+def _with_values_of_v2(run: RunFunction) -> RunFunction:
     """Wrap a context step so that it preserves big integers, and time strings with `t`, `z` or a leap second."""
 
     def run_context(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
@@ -125,7 +125,7 @@ VARIANTS: Final[Mapping[str, RunFunction]] = {
     "operation": _with_exact_arithmetic(run_operation),
     "accumulator": _with_exact_arithmetic(run_accumulator),
     "counter": _with_exact_arithmetic(run_counter),
-    "schema_validator": run_schema_validator_level2,
-    "context_variable": _with_values_of_level2(run_context_variable),
-    "context_constant": _with_values_of_level2(run_context_constant),
+    "schema_validator": run_schema_validator_v2,
+    "context_variable": _with_values_of_v2(run_context_variable),
+    "context_constant": _with_values_of_v2(run_context_constant),
 }

@@ -143,7 +143,7 @@ async def test_a_bulk_dead_letter_change_needs_approval_if_a_single_one_would(no
     for id in ("free", "payout"):
         await request_as(node, "art authors", "POST", "/v1/workflows", {"id": id, "workflow": fails})
         await request_as(node, "art authors", "POST", "/v1/executions", {"workflow_id": id})
-    letters = node.level2.engine.state.deadletters.letters
+    letters = node.v2.engine.state.deadletters.letters
     await until(lambda: len(letters) == 2)
     await put(
         node, '@id("d") @agree("1 of finance") ' + NO_START.partition(" ")[2].replace(":start", ":operate")
@@ -296,4 +296,4 @@ async def test_approvers_cannot_read_the_password_of_an_http_client(node: Approv
     body = {"config": {"uid": "bank", "auth": {"type": "basic", "basic_auth": {"password": "hunter2"}}}}
     _, waits = await request_as(node, "art authors", "POST", "/api/v1/httpclient/register", body)
     assert waits["send_again"]
-    assert "hunter2" not in repr(node.level2.engine.state.requests["default", 1])
+    assert "hunter2" not in repr(node.v2.engine.state.requests["default", 1])

@@ -55,7 +55,7 @@ async def outcome(node: ApprovalsNode, who: str, path: str, body: Any) -> tuple[
     """Start or retry an execution, and return its id with its error code or status."""
     status, answer = await request_as(node, who, "POST", path, body)
     assert status < 300, answer
-    view = await node.level2.end(answer["id"])
+    view = await node.v2.end(answer["id"])
     return view.id, view.error.code if view.error else view.status
 
 
@@ -120,9 +120,9 @@ async def test_a_rule_can_allow_a_workflow_only_as_the_child_of_another(node: Ap
 
 async def test_the_approval_of_the_parent_covers_a_child_under_the_same_rule(node: ApprovalsNode) -> None:
     id, _ = await run(node, "olga operators")
-    parent, _ = await node.level2.engine.executions.ended(id)
+    parent, _ = await node.v2.engine.executions.ended(id)
     await put(node, f"{AGREE} forbid (principal, {START}, resource);")
-    assert node.level2.engine.deferred_starts.why_no_child(parent, "payout") == ""
+    assert node.v2.engine.deferred_starts.why_no_child(parent, "payout") == ""
 
 
 async def test_a_retry_acts_on_behalf_of_the_user_who_retried_last(node: ApprovalsNode) -> None:
@@ -153,10 +153,10 @@ async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Pat
             f'{EXCEPT} {{ principal in Group::"finance" }};forbid (principal == User::"olga", {PAYOUT});',
         )
         # A new leader has seen no login yet.
-        node.level2.engine.authorizer.logins.record = lambda login: None
+        node.v2.engine.authorizer.logins.record = lambda login: None
         assert (await run(node, "fay operators finance"))[1] == "completed"
         assert (await run(node, "olga operators finance"))[1] == "forbidden"
-        assert not PRINCIPALS.of(node.level2.engine.state)
+        assert not PRINCIPALS.of(node.v2.engine.state)
         too_new = {"text": f'{EXCEPT} {{ context.parent == "order" }};'}
         assert (await request_as(node, "ada admins", "PUT", "/v1/access/rules", too_new))[0] == 409
 
@@ -164,7 +164,7 @@ async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Pat
 async def test_an_alert_is_denied_by_the_stored_groups_of_its_owner(node: ApprovalsNode) -> None:
     await run(node, "olga operators")
     await put(node, NO_OPERATORS)
-    engine = node.level2.engine
+    engine = node.v2.engine
     engine.authorizer.logins._newest.clear()  # A new leader has seen no login yet.
 
     async def alert(owner: str) -> tuple[str, str]:
@@ -266,7 +266,7 @@ def test_a_trigger_of_a_revoked_token_stops_only_if_a_rule_forbids_it(tenant: Te
 async def test_saving_an_unchanged_alert_takes_it_over_only_from_a_restricted_owner(
     node: ApprovalsNode, kind: str
 ) -> None:
-    engine = node.level2.engine
+    engine = node.v2.engine
 
     async def save(name: str) -> str:
         with acting_as(Caller(f"jwt:{name}", "default", "admin", "jwt", everywhere=True)):

@@ -13,7 +13,7 @@ from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.errors import Conflict
 from node.features.access.policies.queries import PutPoliciesRequest
 from tests.support.rigs.approvals_rig import ApprovalsNode, approvals_node, request_as
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -230,7 +230,7 @@ async def test_a_note_says_when_not_all_workflows_were_looked_up(node):
 
 
 async def test_step_policies_require_the_cluster_feature_level():
-    async with level2(level=6) as it:
+    async with v2(level=6) as it:
         with pytest.raises(Conflict, check=transcribed("bank", "7")):
             await PutPoliciesRequest("default", BANK).execute(it.engine, False)
         await PutPoliciesRequest("default", forbid_eve("workflows:read")).execute(it.engine, False)

@@ -146,7 +146,7 @@ class Simulation:
 
     def ask(self, caller: Caller, question: Any) -> Any:
         """Execute a query or mutation as this caller. Return `None` if it is rejected."""
-        return self.answer(replace(caller, asks="look"), question)
+        return self.answer(replace(caller, permission="look"), question)
 
     def answer(self, caller: Caller, question: Any) -> Any:
         answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
@@ -192,7 +192,7 @@ class Simulation:
         mutation = q.SubmitChangeRequest(
             "putSchedule", "PUT /", "", b"\xc4\x00", str(PAYOUT), verdict.rules, True, f"k{self.count}"
         )
-        view = self.answer(replace(caller, asks="workflows:write"), mutation)
+        view = self.answer(replace(caller, permission="workflows:write"), mutation)
         assert view is not None
         self.said[view.number] = RequestModel(name, approval_rules, view.until, self.version)
 
@@ -297,7 +297,9 @@ class Simulation:
             return
         self.count += 1
         rules = tuple(asked.rule for asked in view.asked)
-        caller = replace(view.caller, agreed=rules, carries=number, carrier=f"c{self.count}")
+        caller = replace(
+            view.caller, agreed=rules, change_request=number, change_request_attempt=f"c{self.count}"
+        )
         verdict = self.authorizer.verdict(caller, Permission.WRITE, PAYOUT)
         if verdict.answer == "held":  # Rules were added since the request.
             said, more = (
@@ -342,10 +344,10 @@ class Simulation:
             return  # The command was lost with its leader.
         caller, number = carrying.caller, carrying.number
         said, before = self.said[number], self.state.requests.get((TENANT, number))
-        guard = c.ClaimChangeRequest(TENANT, number, caller.carrier)
+        guard = c.ClaimChangeRequest(TENANT, number, caller.change_request_attempt)
         answers = self.machine.do(guard, command, after=0.002, by=caller).answers
         if not isinstance(answers[1], CommandRefused):
-            self.has_effect(said, caller.carrier, before)
+            self.has_effect(said, caller.change_request_attempt, before)
 
     def has_effect(self, said: RequestModel, carrier: str, before: ChangeRequest | None) -> None:
         """Check the invariants for a call that has just taken effect."""

@@ -360,7 +360,7 @@ async def test_an_urgent_call_cannot_be_withdrawn_by_its_requester(node: Approva
     status, refused = await request_as(node, "art authors", "POST", f"{path}/withdraw")
     assert (status, refused["code"]) == (409, "conflict")
     assert (await request_as(node, "fay finance", "POST", f"{path}/agree"))[1]["status"] == "done"
-    assert node.level2.engine.state.requests["default", 1].body == b""
+    assert node.v2.engine.state.requests["default", 1].body == b""
 
 
 async def test_an_urgent_call_retains_no_role_and_bypasses_no_later_policy(node: ApprovalsNode) -> None:
@@ -451,9 +451,7 @@ async def test_an_event_is_stored_with_its_attribute_headers(node: ApprovalsNode
     _, waits = await request_as(node, "art authors", "POST", "/v1/events", {"amount": 5}, **headers)
     path = f"/v1/decisions/{waits['request']}"
     seen = (await request_as(node, "fay finance", "GET", path))[1]["request"]
-    assert node.level2.engine.state.requests["default", 1].headers == (), (
-        "they are values, and sealed as such"
-    )
+    assert node.v2.engine.state.requests["default", 1].headers == (), "they are values, and sealed as such"
     assert (await request_as(node, "fay finance", "POST", f"{path}/agree"))[1]["status"] == "done"
     shown = {name.lower(): value for name, value in seen["headers"].items()}
     assert shown == headers
@@ -463,7 +461,7 @@ async def test_an_event_is_stored_with_its_attribute_headers(node: ApprovalsNode
 async def test_the_audit_log_records_each_approval_and_its_outcome(node: ApprovalsNode) -> None:
     await request_and_approve(node, "PUT", "/v1/kv/a", {"value": 1})
     await request_and_approve(node, "PUT", "/v1/kv/a", {"valeu": 1})
-    log = node.level2.engine.singleton(AuditLog)
+    log = node.v2.engine.singleton(AuditLog)
     found = await log.oldest(AuditRecordFilter(tenant="default"), after=0, up_to=(await log.head()).number)
     records = list(map(record_of, found.texts))
     lines = [(each.who, each.action, each.target, each.about, each.request) for each in records]
@@ -495,7 +493,7 @@ async def test_a_start_in_a_batch_explains_how_to_request_approval(node: Approva
 async def test_login_age_is_measured_at_the_time_of_the_request(
     node: ApprovalsNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    clock = node.level2.engine.cluster_clock
+    clock = node.v2.engine.cluster_clock
     status, _ = await request_as(node, "art authors", "PUT", "/v1/kv/a", {"value": 1})
     assert status == 202
     with acting_as(Caller("jwt:fay", "default", "viewer", "jwt", groups=("finance",))):

@@ -61,7 +61,7 @@ async def test_only_a_cluster_admin_can_approve_a_cluster_wide_role(
 
 async def test_a_token_created_under_a_temporary_grant_expires_with_it(node: ApprovalsNode) -> None:
     assert (await request_as(node, "ada admins", "POST", "/v1/access/grants", ADMIN_GRANT))[0] == 201
-    admitting = AccessRegistry(node.level2.engine)
+    admitting = AccessRegistry(node.v2.engine)
     token = ApiToken("4f1c", b"", "ci", "default", "viewer", 0.0, 0.0)
     with acting_as(Caller("jwt:max", "default", "viewer", "jwt")):
         made = await admitting.create(token, ttl_s=86_400.0)
@@ -128,7 +128,7 @@ async def test_a_temporary_admin_cannot_create_another_admin_to_extend_the_grant
         acting_as(Caller("jwt:max", "default", "viewer", "jwt")),
         pytest.raises(Forbidden, check=transcribed()),
     ):
-        await AccessRegistry(node.level2.engine).create(
+        await AccessRegistry(node.v2.engine).create(
             ApiToken("4f1c", b"", "me", "default", "admin", 0.0, 0.0), 60.0
         )
 
@@ -146,7 +146,7 @@ async def test_a_grant_says_when_it_was_last_used(node: ApprovalsNode) -> None:
         found = (await request_as(node, "ada admins", "GET", "/v1/access/grants"))[1]["grants"]
         return [each["used_at"] is not None for each in found]
 
-    rights = CallAuthorizationService(node.ask, node.level2.engine.authorizer)
+    rights = CallAuthorizationService(node.ask, node.v2.engine.authorizer)
     for who, for_s in (("jwt:max", 3600), ("jwt:sue", 7200)):
         await request_as(
             node, "ada admins", "POST", "/v1/access/grants", {**ADMIN_GRANT, "who": who, "for_s": for_s}

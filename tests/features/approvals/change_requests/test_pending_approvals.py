@@ -36,7 +36,7 @@ async def waiting(it: ApprovalsNode, workflow: str, *signals: str, **approval: A
     async with it.client("art", "authors") as art:
         await art.register_workflow(payload, workflow_id=workflow)
         started = await art.start(workflow_id=workflow)
-    await until(lambda: waits(it.level2, started.id) == list(signals or ["approval:boss"]))
+    await until(lambda: waits(it.v2, started.id) == list(signals or ["approval:boss"]))
     return started.id
 
 
@@ -51,7 +51,7 @@ async def waiting_loop(it: ApprovalsNode, count: int) -> str:
         started = await art.start(payload)
 
     def waiting_items() -> int:
-        scopes = scopes_of(it.level2.engine.replica.state.executions[started.id])
+        scopes = scopes_of(it.v2.engine.replica.state.executions[started.id])
         return sum(each.stage == Stage.SIGNAL for scope in scopes for each in scope.attempts.values())
 
     await until(lambda: waiting_items() == count)

@@ -57,7 +57,7 @@ class Shop:
     """A node with executions in each state in which an operator can intervene."""
 
     def __init__(self, node):
-        self.node, self.leader = node, node.level2.engine
+        self.node, self.leader = node, node.v2.engine
 
     async def call(self, who, path, body=None, method="POST"):
         status, answer = await request_as(self.node, who, method, path, body)

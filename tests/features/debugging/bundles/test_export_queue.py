@@ -14,7 +14,7 @@ from tests.features.debugging.bundles.jobs import Bulk
 from tests.features.debugging.time_travel.probes import Probe
 from tests.support.rigs.approvals_rig import approvals_node, request_as
 from tests.support.rigs.classification_rig import step
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -25,7 +25,7 @@ SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
 async def test_exports_leave_a_process_free_for_time_travel_even_if_a_requester_disconnects(
     monkeypatch, tmp_path
 ):
-    async with level2() as bench:
+    async with v2() as bench:
         replays, (a, b) = (
             bench.engine.singleton(RecordingJobPool),
             [(await bench.run(SUM)).id for _ in range(2)],
@@ -49,7 +49,7 @@ async def test_exports_leave_a_process_free_for_time_travel_even_if_a_requester_
 
 
 async def test_below_its_feature_level_nothing_is_exported_and_no_process_starts():
-    async with level2(level=16) as bench:
+    async with v2(level=16) as bench:
         with pytest.raises(Conflict, match="17"):
             await GetBundle((await bench.run(SUM)).id, ("*",), False).execute(bench.engine)
         assert bench.engine.singleton(RecordingJobPool).figures()["processes"] == 0

@@ -21,7 +21,7 @@ from node.features.debugging.recordings.process.pool import RecordingJobPool
 from node.language import codec
 from tests.features.debugging.time_travel.probes import Fail, Linger, Probe
 from tests.support.rigs.classification_rig import step
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 from tests.transcripts import transcribed
 
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
@@ -33,7 +33,7 @@ WAITS = {
 
 @pytest.fixture
 async def bench() -> AsyncIterator[LanguageV2Rig]:
-    async with level2() as found:
+    async with v2() as found:
         yield found
 
 
@@ -161,7 +161,7 @@ async def test_a_job_waits_for_the_process_that_has_cached_its_expensive_timelin
 
 
 async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
-    async with level2(level=14) as bench:
+    async with v2(level=14) as bench:
         with pytest.raises(NotRecorded, check=transcribed("15")):
             await bench.engine.singleton(RecordingJobPool).run_job(Probe((await bench.run(SUM)).id))
         assert bench.engine.singleton(RecordingJobPool).figures()["processes"] == 0

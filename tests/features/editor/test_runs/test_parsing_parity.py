@@ -27,7 +27,7 @@ from node.language.values import from_json
 from tests.conformance.cases import load_family
 from tests.features.editor.test_runs.builders import build_workflow
 from tests.features.editor.test_runs.test_result_parity import corpus, is_plain
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 
 EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 5
 EXTENTS: tuple[RunExtent, ...] = ("step", "up_to", "to_end")
@@ -141,7 +141,7 @@ async def test_a_mistyped_workflow_behaves_the_same_in_a_test_run_and_a_real_run
     change: Callable[..., None],
 ) -> None:
     rng, flows, count = random.Random(change.__name__), list(recorded()), 0
-    async with level2() as engine:
+    async with v2() as engine:
         for flow, inputs in rng.sample(flows, len(flows) // EVERY):
             typed = json.loads(json.dumps(flow))
             change(typed, rng)
@@ -158,7 +158,7 @@ async def test_a_mistyped_workflow_behaves_the_same_in_a_test_run_and_a_real_run
 
 async def test_recorded_parsing_quirks_behave_the_same_in_a_test_run_and_a_real_run() -> None:
     counts = {"taken": 0, "refused": 0}
-    async with level2() as engine:
+    async with v2() as engine:
         for case in (*load_family("workflows"), *load_family("inputs")):
             text = case.payload("").decode("utf-8", "replace")
             if case.config or case.nondeterministic or len(text) > 2000 or '"duration"' in text:
@@ -187,7 +187,7 @@ async def test_recorded_parsing_quirks_behave_the_same_in_a_test_run_and_a_real_
 )
 async def test_keys_and_numbers_of_language_version_1_are_read_as_written(node: str) -> None:
     text = f'{{"nodes": [{node}]}}'
-    async with level2() as engine:
+    async with v2() as engine:
         view, tried = await run(engine, text), await tried_to(engine, text, "a")
     assert view is not None
     assert tried is not None
@@ -234,7 +234,7 @@ async def test_a_failure_before_the_step_is_taken_by_an_error_port_that_leads_el
     edges = "bad>end good>end bad.error>sorry"
     if in_loop:
         steps, edges = steps | {"each": BRANCH["each"]}, f"{edges} each.item>bad each.item>good"
-    async with level2() as engine:
+    async with v2() as engine:
         tried = await tried_to(engine, build_workflow(steps, edges), "end")
     assert tried is not None
     results = {name: codec.decode(value) for name, value in tried.node_results.items()}

@@ -23,7 +23,7 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.values import from_json
 from tests.conformance.cases import load_family
-from tests.support.rigs.language_v2_rig import LanguageV2Rig, level2
+from tests.support.rigs.language_v2_rig import LanguageV2Rig, v2
 from tests.unit.docs.test_language import _MARKER, SNIPPETS
 
 _OUTSIDE = (
@@ -78,7 +78,7 @@ async def test_previews_and_test_runs_match_a_real_execution() -> None:
         if found != wanted:
             differences.append(repr((found, wanted, *about)))
 
-    async with level2() as engine:
+    async with v2() as engine:
         for flow, inputs in corpus():
             view = await ran(engine, flow, from_json(inputs)) if is_plain(flow) else None
             if view is None or view.status != "completed":

@@ -133,7 +133,7 @@ async def test_a_fork_waits_for_approval_but_its_dry_run_does_not(tmp_path):
         status, forecast = await request_as(node, EVE, "POST", path, {"at": 2, "dry_run": True})
         assert (status, forecast["lines"]) == (200, [transcribed(), "runs one"])
         assert "waits_for" in (await request_as(node, EVE, "POST", path, {"at": 2}))[1]
-        assert node.level2.engine.state.accepted == 1
+        assert node.v2.engine.state.accepted == 1
 
 
 async def test_options_that_older_nodes_would_ignore_need_the_feature_level(tmp_path):
@@ -147,7 +147,7 @@ async def test_options_that_older_nodes_would_ignore_need_the_feature_level(tmp_
 
 async def test_a_request_repeated_while_its_fork_is_computed_creates_no_second_fork(tmp_path, monkeypatch):
     async with approvals_node(tmp_path) as node:
-        origin, leader = (await forking(node)).split("/")[3], node.level2.engine
+        origin, leader = (await forking(node)).split("/")[3], node.v2.engine
         last = (await request_as(node, ADA, "GET", f"/v1/executions/{origin}/at/last"))[1]["at"]
         operation, compute = (
             ForkOperation(new_execution_id(), "", at=last),

@@ -27,7 +27,7 @@ from tests.features.optimizer.simulation.rig import (
     task,
 )
 from tests.seeds import some
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 
 
@@ -121,7 +121,7 @@ async def test_the_simulation_runs_the_same_steps_as_the_engine(name, monkeypatc
     monkeypatch.setattr(workers, "ROUND_TRIP_S_MAX", math.inf)  # however busy this machine is
     monkeypatch.setattr(comparison, "BASELINE_ERROR_MAX", math.inf)
     inputs = [{"n": 2 * (at % 2)} for at in range(20)]
-    async with level2() as engine:
+    async with v2() as engine:
         before, after = [await really_run(engine, payload, inputs) for payload in PAIRS[name]]
     with simulator_for(
         before, PAIRS[name][0], since=0, until=2**32, nodes=[SimulationMember("w1", 100)]

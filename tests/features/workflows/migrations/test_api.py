@@ -31,13 +31,13 @@ ALL = {"from": 1, "to": 2}
 async def node(tmp_path):
     async with approvals_node(tmp_path) as node:
         for workflow in (OLD, FIXED, WITHOUT):
-            await node.level2.register("w", workflow)
-        migrator = asyncio.create_task(Migrator(node.level2.engine).run())
+            await node.v2.register("w", workflow)
+        migrator = asyncio.create_task(Migrator(node.v2.engine).run())
         yield node
         migrator.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await migrator
-        check_invariants(node.level2.engine.state)
+        check_invariants(node.v2.engine.state)
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ async def client(node):
 
 
 def live(node):
-    return list(node.level2.engine.state.executions.values())
+    return list(node.v2.engine.state.executions.values())
 
 
 async def started(node, client, count: int, *, stuck: int = 0) -> list[str]:
@@ -79,13 +79,13 @@ async def test_a_dry_run_groups_by_reason_and_step_and_changes_nothing(node, cli
 
 async def test_dead_letters_complete_and_a_watcher_sees_every_event_once(node, client):
     ids = await started(node, client, 20, stuck=20)
-    events = node.level2.engine.executions.events(ids[0])
+    events = node.v2.engine.executions.events(ids[0])
     watched = [await anext(events)]
     done = await migrated(client, from_version=1, to=2, reason="mended")
     assert (done.status, done.moved, done.effects[0].count) == ("completed", 20, 20)
     assert {(await client.wait(id)).node_results["sum"] for id in ids} == {7}
     watched += [event async for event in events]
-    assert watched == await node.level2.engine.executions.history(ids[0])
+    assert watched == await node.v2.engine.executions.history(ids[0])
     [moved] = [event.detail for event in watched if event.type == "execution_migrated"]
     assert moved == {
         "from_version": 1,
@@ -112,7 +112,7 @@ async def test_a_migration_of_named_executions_can_be_repeated_when_some_have_en
 
 
 async def test_an_undispatched_execution_migrates_without_a_worker(node, client):
-    node.level2.engine.leader.roster.set_capacity("w1", 0)
+    node.v2.engine.leader.roster.set_capacity("w1", 0)
     await client.start(workflow_id="w", version=1)
     assert (await migrated(client, from_version=1, to=2)).moved == 1
 
@@ -138,7 +138,7 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
     await client.signal(own.id, "go")
     await client.wait(own.id)
     await client.fork(own.id, "sum")
-    leader = node.level2.engine
+    leader = node.v2.engine
     old, repaired = [
         await read_baseline(leader, "w", leader.state.workflows["w"][number]) for number in (1, 2)
     ]
@@ -147,10 +147,10 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
 
 
 async def running_for_ever(node, client, count: int) -> None:
-    node.level2.workers.behave = lambda task: None
-    node.level2.engine.leader.roster.set_capacity("w1", count)
+    node.v2.workers.behave = lambda task: None
+    node.v2.engine.leader.roster.set_capacity("w1", count)
     await client.batch([Start(workflow_id="w", version=1)] * count)
-    await until(lambda: len(node.level2.workers.running) == count)
+    await until(lambda: len(node.v2.workers.running) == count)
 
 
 async def test_a_migration_suspends_100_executions_at_a_time_and_a_stop_releases_them(node, client):
@@ -166,7 +166,7 @@ async def test_a_migration_suspends_100_executions_at_a_time_and_a_stop_releases
     stopped = await client.migrations.stop("w", begun.id)
     assert (stopped.status, stopped.ended, stopped.moved) == ("stopped", 1, 0)
     await until(lambda: not any(x.is_migrating for x in live(node)))
-    assert not PROGRESS.of(node.level2.engine.state)
+    assert not PROGRESS.of(node.v2.engine.state)
 
 
 async def test_an_execution_is_not_suspended_for_longer_than_requested(node, client):
@@ -179,7 +179,7 @@ async def test_deleting_the_target_version_stops_the_migration_and_releases_exec
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.workflows.delete("w", force=True)
+    await node.v2.engine.workflows.delete("w", force=True)
     assert (await client.migrations.wait("w", begun.id)).outcome == transcribed("2")
     await until(lambda: not live(node)[0].is_migrating)
 
@@ -188,21 +188,21 @@ async def test_a_restored_cluster_stops_its_migrations(node, client):
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.commands.propose(PauseAfterRestore())
-    await node.level2.engine.commands.propose(ResumeCluster())
+    await node.v2.engine.commands.propose(PauseAfterRestore())
+    await node.v2.engine.commands.propose(ResumeCluster())
     await until(lambda: not live(node)[0].is_migrating)
     stopped = await client.migrations.get("w", begun.id)
     assert (stopped.status, "restored" in stopped.outcome) == ("stopped", True)
 
 
 async def test_a_step_suspended_by_a_migration_is_not_reported_as_paused(node, client):
-    node.level2.workers.behave = lambda task: None
-    node.level2.engine.leader.roster.set_capacity("w1", 1)
+    node.v2.workers.behave = lambda task: None
+    node.v2.engine.leader.roster.set_capacity("w1", 1)
     id = (await client.start(workflow_id="w", version=2)).id
-    await until(lambda: node.level2.workers.running)
+    await until(lambda: node.v2.workers.running)
     await client.migrations.start("w", from_version=2, to=1)
     await until(lambda: live(node)[0].active == 1)
-    codes = {reason.code for reason in (await explain_execution(node.level2.engine, id)).reasons}
+    codes = {reason.code for reason in (await explain_execution(node.v2.engine, id)).reasons}
     assert codes == {"running", "migration"}
 
 
@@ -261,7 +261,7 @@ async def test_migrations_require_the_cluster_feature_level(tmp_path):
 async def test_a_saga_is_migrated_and_forked_only_outside_of_its_cleanup(node, client):
     steps = [value("a", "1", {"policy": {"undo": "undo"}}), value("b"), signal("go"), signal("undo")]
     for more in ([], [value("new")]):
-        await node.level2.register("saga", flow(*steps, *more, edges="a>go b>go"))
+        await node.v2.register("saga", flow(*steps, *more, edges="a>go b>go"))
     ids = [each.id for each in await client.batch([Start(workflow_id="saga", version=1)] * 2)]
     await until(lambda: not any(x.active for x in live(node)))
     await client.cancel(ids[0])
@@ -281,6 +281,6 @@ async def test_a_saga_is_migrated_and_forked_only_outside_of_its_cleanup(node, c
     assert (await client.wait(ids[0])).status == "cancelled"
     assert "step a was compensated" in str(await fork("go"))
     assert "where a fork cannot start" in str(await fork("undo"))
-    again = node.level2.engine.state.executions[(await fork("b"))[1]["id"]]
+    again = node.v2.engine.state.executions[(await fork("b"))[1]["id"]]
     await until(lambda: not again.active)
     assert list(again.saga.pending) == ["a"]

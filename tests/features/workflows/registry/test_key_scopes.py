@@ -13,7 +13,7 @@ from node.language import codec
 from node.schema.feature_levels import LEVEL_0_23
 from tests.support.nodes.embedded_node import Tenant
 from tests.support.rigs.classified_data import flow, step
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from thaiyyal.client import ApiError, SyncClient
 
 
@@ -85,7 +85,7 @@ def test_the_versions_of_a_workflow_share_its_cache_and_its_parent_does_not(clie
 
 
 async def test_cache_keys_stay_shared_until_every_member_is_upgraded() -> None:
-    async with level2(level=LEVEL_0_23) as it:
+    async with v2(level=LEVEL_0_23) as it:
         await it.run(storing())
         assert codec.decode((await it.run(reading())).final_output)["found"] is True
         with pytest.raises((Conflict, Unavailable)):

@@ -98,7 +98,7 @@ async def test_the_failure_handler_of_a_schedule_can_name_a_label(node: Approval
     )
     await do(node, "PUT", "/v1/schedules/s", {"workflow": "bad", "tell": "order@staging", "when": YEARLY})
     await do(node, "POST", "/v1/schedules/s/run", {})
-    await until(lambda: node.level2.engine.state.accepted == 2)
+    await until(lambda: node.v2.engine.state.accepted == 2)
     [handler] = (await do(node, "GET", "/v1/executions?workflow=order"))["executions"]
     handler = await do(node, "GET", f"/v1/executions/{handler['id']}")
     assert (handler["workflow_version"], handler["workflow_label"]) == (2, "staging")
@@ -146,7 +146,7 @@ async def test_the_original_route_starts_the_live_version_and_counts_for_a_relea
 
 
 async def test_a_report_describes_the_version_that_was_live(node: ApprovalsNode) -> None:
-    [workflow] = node.level2.engine.state.workflows.values()
+    [workflow] = node.v2.engine.state.workflows.values()
     for path, body, version in [
         ("release", {"version": 2, "steps": [5, 100]}, 1),
         ("release/hold", {}, 1),

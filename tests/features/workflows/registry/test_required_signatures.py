@@ -165,7 +165,7 @@ async def test_no_route_bypasses_the_policy(node: ApprovalsNode, keys: Keys, res
             assert "ssh-keygen -Y sign -n thaiyyal-workflow" in said
     batch = await done(node, ART, "POST", "/v1/executions:batch", {"executions": [{"workflow": workflow(2)}]})
     assert batch["executions"][0]["problem"]["code"] == "unsigned"
-    claims = Caller("jwt:art", "default", "author", "jwt", asks="workflows:write", signers=("ann",))
+    claims = Caller("jwt:art", "default", "author", "jwt", permission="workflows:write", signers=("ann",))
     with acting_as(claims), pytest.raises(Unsigned):
         await node.ask(RegisterWorkflowMutation("refund", json.dumps(workflow(2)).encode()))
     listed = (await done(node, FAY, "GET", "/v1/workflows"))["workflows"]
@@ -338,7 +338,7 @@ async def test_a_name_has_several_keys_and_a_key_one_name(node: ApprovalsNode, k
 
 @pytest.mark.parametrize("limit", ["keys_per_tenant_max", "signers_max"])
 async def test_keys_are_bounded(node: ApprovalsNode, keys: Keys, limit: str) -> None:
-    state = node.level2.engine.replica.state
+    state = node.v2.engine.replica.state
     state.limits = replace(state.limits, signers=replace(state.limits.signers, **{limit: 2}))
     problem = await done(node, ROOT, "POST", "/v1/access/keys/eve", {"key": keys.stranger.public}, 429)
     assert (problem["limit"], len(SIGNERS.of(state))) == (f"signers.{limit}", 2)

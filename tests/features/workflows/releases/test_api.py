@@ -112,7 +112,7 @@ async def test_equivalent_versions_from_before_the_feature_level_are_recognized(
             gets(art, "order@a"),
         ):
             assert await refused(call, "conflict") == transcribed("10")
-        await raise_level(node.level2.engine, 10)
+        await raise_level(node.v2.engine, 10)
         assert (await register(art, workflow_returning(1, viewport={}))).version == await gets(art) == 1
 
 
@@ -204,15 +204,15 @@ async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, ar
     await register(art, FAILS, hold=True)
     await art.releases.release("order@3")
     await many(art, 3)
-    await check_releases(node.level2.engine)
+    await check_releases(node.v2.engine)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 3)
     assert await gets(art) == 1
-    assert not COUNTS.of(node.level2.engine.state)
+    assert not COUNTS.of(node.v2.engine.state)
 
 
 async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_back(node, art):
-    leader = node.level2.engine
+    leader = node.v2.engine
     await many(art, 20)
     await register(
         art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, hold=True
@@ -236,7 +236,7 @@ async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_bac
 async def test_many_waiting_executions_are_scanned_less_often_and_the_release_advances_only_after_a_scan(
     node, art, monkeypatch
 ):
-    leader, next_scans, scanned = node.level2.engine, {}, []
+    leader, next_scans, scanned = node.v2.engine, {}, []
     await many(art, 20)
     await register(
         art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "approval", "data": {}}]}, hold=True
@@ -275,7 +275,7 @@ async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_
         await check_releases(leader)
         return (await art.releases.labels("order")).release.status
 
-    leader = node.level2.engine
+    leader = node.v2.engine
     starts = [Start(workflow_id="order", inputs={"customer": n}) for n in range(40)]
     await register(
         art, workflow_returning(1) | {"nodes": [{"id": "a", "type": "wait_signal", "data": {"name": "go"}}]}
@@ -468,7 +468,7 @@ async def test_a_version_that_rejects_previously_valid_inputs_is_rolled_back(nod
         body = {"workflow_id": "order", "inputs": inputs, "idempotency_key": key}
         assert (await request_as(node, ART, "POST", "/v1/executions", body))[0] == 422
     assert await gets(art, inputs={"tax": 1}) == 4
-    await check_releases(node.level2.engine)
+    await check_releases(node.v2.engine)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.refused) == ("turned_back", 3)
     assert "3 bad of 4 (3 refused for their inputs)" in release.outcome

@@ -9,7 +9,7 @@ from node.features.workflows.validation.obstacles import ObstacleChecker
 from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.transcripts import transcribed
 
 TITLED = {
@@ -30,7 +30,7 @@ async def test_a_title_of_an_input_waits_for_the_feature_level() -> None:
         ("inputs.n.title", "Upgrade node old.")
     ]
     assert [found.code for found in said.unchecked] == ["earlier_release"]
-    async with level2(level=5) as it:
+    async with v2(level=5) as it:
         for attempt in (it.start(TITLED), it.register("titled", TITLED)):
             with pytest.raises((Conflict, Unavailable), check=transcribed("title", "6")):
                 await attempt

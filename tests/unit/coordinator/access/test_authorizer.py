@@ -25,7 +25,7 @@ from node.features import schema
 from tests.transcripts import transcribed
 
 ANN = Caller(
-    "jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0, asks="look"
+    "jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0, permission="look"
 )
 REFUND = PolicyResource("Workflow", "refund")
 
@@ -288,7 +288,7 @@ def test_unreadable_workflows_are_not_found_and_other_denials_give_the_reason(re
     )
 
     def refusal(asks: Permission, workflow: str) -> BaseException | None:
-        with acting_as(replace(ANN, asks=str(asks))):
+        with acting_as(replace(ANN, permission=str(asks))):
             try:
                 replica.authorizer.check_workflow(workflow)
             except (NotFound, Forbidden, AgreementNeeded) as error:
@@ -309,7 +309,7 @@ def test_a_secondary_action_needs_no_permit_but_must_not_be_forbidden(replica: R
     replica.put(
         '@id("wall") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
     )
-    with acting_as(replace(ANN, asks="executions:operate")):
+    with acting_as(replace(ANN, permission="executions:operate")):
         replica.authorizer.check_workflow("refund", also=Permission.START)
         assert replica.authorizer.may_start("refund")
         assert not replica.authorizer.may_start("payout")

@@ -4,7 +4,7 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.executions.saga import PERSON
-from tests.support.rigs.language_v2_rig import level2
+from tests.support.rigs.language_v2_rig import v2
 from tests.support.rigs.saga_rig import ROOT, step, undoable, value, workflow
 
 TRIP = [*undoable("flight"), *undoable("hotel"), step("pay"), step("close")]
@@ -331,6 +331,6 @@ def test_an_abandoned_child_is_neither_awaited_nor_compensated(driver):
 
 
 async def test_a_deadline_does_not_change_the_time_limit_of_a_task():
-    async with level2() as node:
+    async with v2() as node:
         await node.run(workflow([step("one", "number", value=1)], deadline="1h"))
         assert [task.deadline_s for task in node.workers.seen] == [None]

@@ -16,7 +16,7 @@ from node.features.debugging.recordings.evaluation import EvaluateJob
 from node.features.debugging.recordings.lineage.job import LineageJob
 from node.language import codec
 from node.language.steps.base import HttpResponse, Services, Settings
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.operators import to_plain_value
 from node.language.v2.expressions.templates import to_template_text
 from node.language.values import from_json
@@ -70,7 +70,7 @@ class LineageRig(MigrationDriver):
         super().__init__(None)
         self.answer = answer
         self.machine = UncheckedMachine(self.state, StateRecorder())
-        compiler = language_compiler({**LEVEL1, **lent.get("step_types", {})})
+        compiler = language_compiler({**V1_STEP_TYPES, **lent.get("step_types", {})})
         self.compile = cache(lambda payload: (compiler(payload), compiler(payload).full_plan()))
         self.reading = CachingReader(self.machine.witness, self.compile)
         settings = Settings(allow_http=True, allow_localhost=True)

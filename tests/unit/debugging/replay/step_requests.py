@@ -12,7 +12,7 @@ from node.features.debugging.replay.requests import (
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.steps.base import RunState
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import from_json
 
 NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
@@ -21,7 +21,7 @@ NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
 def plan_of(kind, data, *, id="s", level=2, types=None, beside=(), **node):
     nodes = [{"id": id, "type": kind, "data": data, **node}, *beside]
     payload = json.dumps({"language": level, "nodes": nodes, "edges": []}).encode()
-    plan = compile_plan(load(payload, registry={**LEVEL1, **(types or {})}))
+    plan = compile_plan(load(payload, registry={**V1_STEP_TYPES, **(types or {})}))
     return plan, next(step for step in plan.steps if step.id == id)
 
 

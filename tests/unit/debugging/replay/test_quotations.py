@@ -7,14 +7,14 @@ from node.features.debugging.replay.requests import compare_requests
 from node.features.debugging.replay.value_diff import diff_values
 from node.language.policies.node_labels import placeholder_step_type
 from node.language.steps.base import RunState, Services, Step
-from node.language.v2.step_types import LEVEL2
+from node.language.v2.step_types import V2_STEP_TYPES
 from node.language.v2.steps.control import error_value
 from node.language.values import to_json
 from tests.unit.debugging.replay.step_requests import step_request
 
 
 def result(kind, data):
-    return LEVEL2[kind].run(Step("s", kind, data), [[1.0, 2.0]], RunState(), Services())
+    return V2_STEP_TYPES[kind].run(Step("s", kind, data), [[1.0, 2.0]], RunState(), Services())
 
 
 def case(when):

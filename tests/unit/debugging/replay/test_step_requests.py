@@ -6,8 +6,8 @@ from node.features.debugging.replay.requests import has_external_effect
 from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.steps import step_type_of
 from node.language.policies.node_labels import placeholder_step_type
-from node.language.steps.registry import LEVEL1
-from node.language.v2.step_types import LEVEL2
+from node.language.steps.registry import V1_STEP_TYPES
+from node.language.v2.step_types import V2_STEP_TYPES
 from node.worker.python_steps.user_steps import adapt
 from tests.unit.debugging.replay.step_requests import diff_requests, plan_of, step_request
 from thaiyyal import step_types
@@ -32,7 +32,7 @@ NO_REQUEST = {"for_each", "while_loop", "race"}
     ("level", "kind"),
     [
         (level, name)
-        for level, table in ((1, LEVEL1), (2, LEVEL2))
+        for level, table in ((1, V1_STEP_TYPES), (2, V2_STEP_TYPES))
         for name, step_type in table.items()
         if (step_type.effect != "pure" or step_type.wait) and name not in NO_REQUEST
     ],

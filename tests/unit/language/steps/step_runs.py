@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from node.language.steps.base import RunState, Services, Step
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.values import Value
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
@@ -23,7 +23,7 @@ def run_step(
     step_id: str = "n",
 ) -> Value:
     """Run a step with this decoded data and return its result. Omitted fields are None."""
-    step_type = LEVEL1[type_name]
+    step_type = V1_STEP_TYPES[type_name]
     decoded = {field.name: None for field in step_type.fields} | data
     if step_type.check is not None:
         step_type.check(decoded)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from node.language.steps.base import EngineCrash, RunState, Services, Step, StepFailed
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.unit.language.steps.step_runs import run_step
 
 
@@ -67,7 +67,7 @@ def test_loops_count_and_stop_at_their_limit() -> None:
 
 @pytest.mark.parametrize(("text", "seconds"), [("1.5s", 1.5), ("1500", 1.5), ("0", None), ("-2s", None)])
 def test_a_delay_asks_for_a_timer(text: str, seconds: float | None) -> None:
-    wait = LEVEL1["delay"].wait
+    wait = V1_STEP_TYPES["delay"].wait
     assert wait is not None
     suspend = wait(Step("n", "delay", {"duration": text}), [], RunState(), Services())
     assert (suspend.duration_s if suspend else None) == seconds

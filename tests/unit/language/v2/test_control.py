@@ -78,10 +78,10 @@ def test_an_invalid_wait_fails(kind: str, data: Any, inputs: Any, message: Trans
 
 def loop_step(kind: str, data: dict[str, Any]) -> tuple[Any, Step]:
     from node.language.loading.loader import load
-    from node.language.v2.step_types import LEVEL2
+    from node.language.v2.step_types import V2_STEP_TYPES
 
     definition = load({"language": 2, "nodes": [{"id": "n", "type": kind, "data": data}]})
-    return LEVEL2[kind], definition.steps[0]
+    return V2_STEP_TYPES[kind], definition.steps[0]
 
 
 def loop_wait(kind: str, data: dict[str, Any], *inputs: Any) -> Suspend | None:

@@ -10,7 +10,7 @@ from node.language.definition import LoadError
 from node.language.loading.loader import load
 from node.language.messages import Concurrency, Fairness, RateLimit
 from node.language.plan import compile_plan
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from tests.transcripts import transcribed
 
 
@@ -21,7 +21,7 @@ def payload(policy: dict[str, Any], *, language: int = 2) -> dict[str, Any]:
 
 def problems(policy: dict[str, Any], *, language: int = 2) -> dict[str, str]:
     with pytest.raises(LoadError) as refused:
-        load(payload(policy, language=language), registry=LEVEL1)
+        load(payload(policy, language=language), registry=V1_STEP_TYPES)
     return {problem.path: problem.message for problem in refused.value.problems}
 
 
@@ -31,7 +31,7 @@ def test_policies_reach_the_plan_with_their_defaults():
         "concurrency": {"max": 3, "key": "'stripe/' + inputs.account", "on_full": "reject"},
         "rate": {"per_second": 0.5},
     }
-    found = compile_plan(load(payload(policy), registry=LEVEL1)).control().segments[0].policy
+    found = compile_plan(load(payload(policy), registry=V1_STEP_TYPES)).control().segments[0].policy
     assert found is not None
     assert found.fairness == Fairness("inputs.customer", 1.0)
     assert found.concurrency == Concurrency(3, "'stripe/' + inputs.account", "reject")
@@ -78,7 +78,7 @@ def test_v1_rejects_flow_policies():
 
 def test_a_whole_workflow_has_limits_of_its_own():
     policy = {"concurrency": {"key": "inputs.a", "max": 2}, "rate": {"per_second": 1}}
-    found = compile_plan(load({**payload({}), "policy": policy}, registry=LEVEL1)).control()
+    found = compile_plan(load({**payload({}), "policy": policy}, registry=V1_STEP_TYPES)).control()
     assert (found.concurrency, found.rate) == (Concurrency(2, "inputs.a"), RateLimit(1.0))
 
 
@@ -93,7 +93,7 @@ def test_a_whole_workflow_has_limits_of_its_own():
 )
 def test_invalid_workflow_limits_are_rejected(policy: Any, place: str):
     with pytest.raises(LoadError) as refused:
-        load({**payload({}), "policy": policy}, registry=LEVEL1)
+        load({**payload({}), "policy": policy}, registry=V1_STEP_TYPES)
     assert [problem.path for problem in refused.value.problems] == [place]
 
 
@@ -108,7 +108,7 @@ def test_invalid_workflow_limits_are_rejected(policy: Any, place: str):
 )
 def test_only_pure_and_read_steps_may_be_hedged(step: dict[str, Any], allowed: bool):
     document = {"language": 2, "nodes": [{"id": "a", **step, "policy": {"hedge": True}}]}
-    definition = load(document, registry=LEVEL1)
+    definition = load(document, registry=V1_STEP_TYPES)
     if allowed:
         policy = compile_plan(definition).control().segments[0].policy
         assert policy is not None

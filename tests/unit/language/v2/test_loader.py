@@ -11,7 +11,7 @@ import pytest
 from node.language.definition import Definition, LoadError
 from node.language.loading.loader import load
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.templates import StepData
 from tests.transcripts import Transcribed, transcribed
 
@@ -22,7 +22,7 @@ def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
 
 def define(*nodes: Any, edges: Any = (), own: dict[str, StepType] | None = None, **more: Any) -> Definition:
     payload = {"language": 2, "nodes": list(nodes), "edges": list(edges), **more}
-    return load(payload, registry={**LEVEL1, **(own or {})})
+    return load(payload, registry={**V1_STEP_TYPES, **(own or {})})
 
 
 def problems(*nodes: Any, edges: Any = (), **more: Any) -> dict[str, str]:

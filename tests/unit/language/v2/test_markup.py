@@ -16,7 +16,7 @@ from node.language.loading.loader import load
 from node.language.packages.descriptions import StepTypeDescription
 from node.language.packages.steps import step_type_of
 from node.language.plan import Plan, compile_plan
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.escaping import SYNTAXES
 from node.language.v2.expressions.scope import ExpressionScope
 from node.language.v2.steps.markup_templates import MarkupPlace, compile_markup_template
@@ -26,7 +26,7 @@ from tests.unit.language.v2.test_template_values import sent
 
 PACKAGES = Path(__file__).parents[4] / "packages"
 TYPES = {
-    **LEVEL1,
+    **V1_STEP_TYPES,
     **{
         name: step_type_of(
             "", name, StepTypeDescription(schema=each["schema"], connection=each["connection"])

@@ -21,9 +21,9 @@ from node.language.steps.base import (
     StepFailed,
     StepType,
 )
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.shapes import DataField
-from node.language.v2.step_types import LEVEL2, SHAPES
+from node.language.v2.step_types import SHAPES, V2_STEP_TYPES
 from node.language.values import Value, from_json, to_json
 from tests.transcripts import transcribed
 from tests.unit.language.v2.step_runs import NOW
@@ -101,9 +101,9 @@ def outcome(kind: str, data: dict[str, Any]) -> Any:
 
     services = Services(Settings(allow_http=True), now=lambda: NOW, http=http)
     payload = {"language": 2, "nodes": [{"id": "n", "type": kind, "data": data}]}
-    definition = load(payload, registry={**LEVEL1, **OWN})
+    definition = load(payload, registry={**V1_STEP_TYPES, **OWN})
     inputs: list[Value] = [from_json(value) for value in INPUTS.get(kind, [[{"a": 1}, {"a": 2}]])]
-    step_type = compile_plan(definition).steps[0].step_type if kind == "task" else LEVEL2[kind]
+    step_type = compile_plan(definition).steps[0].step_type if kind == "task" else V2_STEP_TYPES[kind]
     assert step_type is not None
     step = definition.steps[0]
     try:
@@ -159,5 +159,5 @@ def test_a_wait_that_started_when_null_meant_omitted_still_resumes() -> None:
         "name": "paid", "timeout": "{{ null }}"}}]})  # fmt: skip
     state = RunState("e", "k")
     state.resumed = {"payload": 1.0}
-    result = LEVEL2["wait_signal"].run(definition.steps[0], [], state, Services())
+    result = V2_STEP_TYPES["wait_signal"].run(definition.steps[0], [], state, Services())
     assert result["payload"] == 1.0  # type: ignore[index]

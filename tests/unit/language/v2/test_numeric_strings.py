@@ -10,7 +10,7 @@ from node.language import codec
 from node.language.loading.loader import load
 from node.language.plan import Plan, compile_plan
 from node.language.steps.base import StepFailed, StepParameters, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
 from node.language.v2.lint.type_checks import strings_used_as_numbers
@@ -24,7 +24,7 @@ from node.values.policy_keys import (
 from tests.unit.language.v2.step_runs import run_step
 
 
-def plan_of(*steps: tuple[str, dict[str, Any]], registry: Any = LEVEL1, **more: Any) -> Plan:
+def plan_of(*steps: tuple[str, dict[str, Any]], registry: Any = V1_STEP_TYPES, **more: Any) -> Plan:
     """Return the plan of a chain of steps with the IDs s0, s1 and so on."""
     nodes = [{"id": f"s{at}", "type": kind, "data": data} for at, (kind, data) in enumerate(steps)]
     edges = [{"source": f"s{at}", "target": f"s{at + 1}"} for at in range(len(steps) - 1)]
@@ -274,5 +274,7 @@ def test_validation_uses_the_result_annotation_of_a_python_step() -> None:
     result = {"type": "object", "properties": {"total": {"type": "string"}}}
     parameters = StepParameters("none", "", False, (), False, result=result)
     own = StepType("bill", (), "pure", lambda *_: None, needs_data=False, parameters=parameters)
-    paths = refused_paths(("bill", {}), expression("node.s0.total + 1"), registry={**LEVEL1, "bill": own})
+    paths = refused_paths(
+        ("bill", {}), expression("node.s0.total + 1"), registry={**V1_STEP_TYPES, "bill": own}
+    )
     assert paths == ["nodes[1].data"]

@@ -10,12 +10,12 @@ from node.language.analysis.mistakes import find_mistakes
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.steps.base import StepParameters, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 
 URL = "https://shop.example/"
 
 
-def refused(kind: str, data: dict[str, Any], registry: Any = LEVEL1) -> list[str]:
+def refused(kind: str, data: dict[str, Any], registry: Any = V1_STEP_TYPES) -> list[str]:
     workflow = {"language": 2, "nodes": [{"id": "a", "type": kind, "data": data}]}
     mistakes = find_mistakes(compile_plan(load(workflow, registry=registry)))
     return [each.path.removeprefix("nodes[0].data.") for each in mistakes]
@@ -43,5 +43,5 @@ def test_code_is_exempt() -> None:
     parameters = StepParameters("none", "", True, ("code", "note"), False, schema=schema, code=("code",))
     script = StepType("script", (), "pure", print, parameters=parameters)
     data = dict.fromkeys(("code", "note"), "`${inputs.id}`")
-    assert refused("script", data, {**LEVEL1, "script": script}) == ["note"]
+    assert refused("script", data, {**V1_STEP_TYPES, "script": script}) == ["note"]
     assert refused("expression", {"expression": "'{inputs.id}'"}) == []

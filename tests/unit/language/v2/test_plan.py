@@ -13,7 +13,7 @@ from node.language.loading.loader import load
 from node.language.messages import SegmentPlan
 from node.language.plan import Plan, compile_plan
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.plan import ITEM, gather, gather_guarded
 from tests.transcripts import Transcribed, transcribed
 
@@ -42,7 +42,7 @@ OWN = {
 
 def plan_of(nodes: list[dict[str, Any]], *pairs: str) -> Plan:
     payload = {"language": 2, "nodes": nodes, "edges": edges(*pairs)}
-    return compile_plan(load(payload, registry={**LEVEL1, **OWN}))
+    return compile_plan(load(payload, registry={**V1_STEP_TYPES, **OWN}))
 
 
 def segments(plan: Plan) -> list[list[str]]:

@@ -13,7 +13,7 @@ from node.language.plan import compile_plan
 from node.language.steps.base import StepFailed, StepType
 from node.worker.python_steps.user_steps import BUILTIN_NAMES
 from tests.support.rigs.classified_data import flow, step
-from tests.support.rigs.language_v2_rig import level2, output
+from tests.support.rigs.language_v2_rig import output, v2
 from tests.unit.language.v2.step_runs import run_step
 
 
@@ -77,10 +77,10 @@ def test_the_response_is_committed_before_the_next_step_runs():
 
 
 async def test_the_step_needs_feature_level_20_and_does_not_replace_a_custom_type_of_its_name():
-    async with level2(level=19) as old:
+    async with v2(level=19) as old:
         with pytest.raises((Conflict, Unavailable), match=r"`respond`.*level 20"):
             await old.start(flow(step("a", "respond")))
     own = {"respond": StepType("respond", (), "write", lambda step, *_: dict(step.data), needs_data=False)}
-    async with level2(level=19, step_types=own) as old:  # At this level, a plan cannot have a built-in one.
+    async with v2(level=19, step_types=own) as old:  # At this level, a plan cannot have a built-in one.
         assert output(await old.run(flow(step("a", "respond", status="sent")))) == {"status": "sent"}
     assert "respond" not in BUILTIN_NAMES

@@ -17,7 +17,7 @@ from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.link_targets import LinkedApprovals
 from node.language.versions.calls import find_sub_workflow_calls
 from node.language.versions.difference import diff_definitions
@@ -33,7 +33,7 @@ def own_type(name):
     return StepType(name, (), "write", lambda *_: None, needs_data=False)
 
 
-TYPES = {**LEVEL1, "write": own_type("write")}
+TYPES = {**V1_STEP_TYPES, "write": own_type("write")}
 A, B, C, UNDO = step("a"), step("b"), step("c"), step("undo_a")
 SAGA = undoable("a")
 RACE, RESTART = step("first", "race"), step("again", "restart")
@@ -189,8 +189,8 @@ def test_without_the_modules_the_edges_show_whether_a_step_is_built_in():
     race, restart = {"id": "first", "type": "race"}, {"id": "again", "type": "restart"}
     built_in = workflow([PAID, TIMER, race, restart], "paid first again:error timer", "timer first")
     custom = workflow([race, restart, PAID], "first again paid")
-    assert placeholder_step_types(built_in).keys() - LEVEL1.keys() == set()
-    assert placeholder_step_types(custom).keys() - LEVEL1.keys() == {"race", "restart"}
+    assert placeholder_step_types(built_in).keys() - V1_STEP_TYPES.keys() == set()
+    assert placeholder_step_types(custom).keys() - V1_STEP_TYPES.keys() == {"race", "restart"}
 
 
 NUMBER, TEXT = expression("n", "5"), step("a", "text_input", {"undo": "u"}, text="7")

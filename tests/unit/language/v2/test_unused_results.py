@@ -10,10 +10,10 @@ from node.language.analysis.mistakes import find_mistakes
 from node.language.loading.loader import load
 from node.language.plan import compile_plan
 from node.language.steps.base import StepParameters, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 
 URL = {"url": "https://shop.example"}
-REGISTRY = dict(LEVEL1) | {
+REGISTRY = dict(V1_STEP_TYPES) | {
     name: StepType(name, (), "write", print, parameters=StepParameters(name, "", False, (), False))
     for name in ("first", "all")
 }

@@ -67,9 +67,9 @@ class DurationRedactor(RecordingVisitor):
             if (timeout_s := self._programs[self.plan.hash].timeouts[struct.segment]) is not None:
                 self._limits.add(self.at + timeout_s)
         elif isinstance(struct, Execution | LoopBody):
-            for segment, brought in (struct.brought or {}).items():
-                if brought.expires_s is not None:
-                    self._left.add((_first_step(self.plan, segment), struct.path, brought.expires_s))
+            for segment, fork_progress in (struct.inherited or {}).items():
+                if fork_progress.expires_s is not None:
+                    self._left.add((_first_step(self.plan, segment), struct.path, fork_progress.expires_s))
         return struct
 
     def redact(self, struct: Any, visitor: RecordingVisitor) -> Any:
@@ -111,14 +111,14 @@ class DurationRedactor(RecordingVisitor):
                 remind_at=struct.remind_at if struct.remind_at <= self._last_fired else self._far,
                 escalate_at=struct.escalate_at if struct.escalate_at <= self._last_fired else self._far,
             )
-        if isinstance(struct, Execution | LoopBody) and struct.brought:
-            brought = dict(struct.brought)
-            for segment, each in brought.items():
+        if isinstance(struct, Execution | LoopBody) and struct.inherited:
+            fork_progress = dict(struct.inherited)
+            for segment, each in fork_progress.items():
                 if is_computed(step := _first_step(plan, segment)):
-                    brought[segment] = self._redact_inherited(
+                    fork_progress[segment] = self._redact_inherited(
                         self._first_waits.get((step, struct.path)), each
                     )
-            return replace(struct, brought=brought)
+            return replace(struct, inherited=fork_progress)
         return struct
 
     def _round_up(self, due: float) -> float:
@@ -145,9 +145,17 @@ class DurationRedactor(RecordingVisitor):
         ]
         return replace(ask, remind_s=remind_s, escalate_s=escalate_s)
 
-    def _redact_inherited(self, waits_at: float | None, brought: InheritedProgress) -> InheritedProgress:
-        left_s = brought.left_s and _DAY_S if waits_at is None else self._seconds(waits_at, brought.left_s)
-        return replace(brought, left_s=left_s, until=brought.until and self._round_up(brought.until))
+    def _redact_inherited(
+        self, waits_at: float | None, fork_progress: InheritedProgress
+    ) -> InheritedProgress:
+        left_s = (
+            fork_progress.left_s and _DAY_S
+            if waits_at is None
+            else self._seconds(waits_at, fork_progress.left_s)
+        )
+        return replace(
+            fork_progress, left_s=left_s, until=fork_progress.until and self._round_up(fork_progress.until)
+        )
 
 
 def _is_breakpoint(entry: JournalEntry) -> bool:

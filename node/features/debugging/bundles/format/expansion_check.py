@@ -37,7 +37,7 @@ class ExpansionCounter:
         if problem := self._problem_with_events(record, plan):
             return problem
         implicit_reports = [
-            record.told,
+            record.journaled_reports,
             *(move.count for move in moves if isinstance(move, m.JournaledReports)),
         ]
         if min(implicit_reports) < 0 or sum(implicit_reports) > len(record.journal):

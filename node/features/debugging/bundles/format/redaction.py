@@ -134,7 +134,7 @@ class BundleRedactor(RecordingVisitor):
             for at in [each.index for each in self.plan.segments if each.steps[0] in self.plan.races]:
                 if at in struct.attempts:
                     made.attempts[at].resume = struct.attempts[at].resume
-                for name in ("kept", "brought"):
+                for name in ("kept", "inherited"):
                     if at in (getattr(struct, name) or ()):
                         getattr(made, name)[at] = getattr(struct, name)[at]
         return cast("T", made)

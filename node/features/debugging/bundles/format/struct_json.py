@@ -132,9 +132,9 @@ def _converter(kind: types.Type, where: str, known: dict[Any, JsonConverter]) ->
 def _struct(kind: types.StructType, known: dict[Any, JsonConverter]) -> JsonConverter:
     cls: Any = get_origin(kind.cls) or kind.cls
     writers: list[tuple[str, Any, Callable[[Any], Any]]] = []
-    readers: dict[str, Callable[[Any], Any]] = {}
+    readers: dict[str, tuple[str, Callable[[Any], Any]]] = {}  # by stored name: the attribute and its reader
     nulls: dict[str, None] = {}
-    required: list[str] = []
+    required: list[types.Field] = []
 
     def write(struct: Any) -> dict[str, Any]:
         return {
@@ -150,16 +150,16 @@ def _struct(kind: types.StructType, known: dict[Any, JsonConverter]) -> JsonConv
         for name, value in plain.items():
             if name not in readers:
                 raise JsonMismatch(f"unknown field {quoted(name)}", may_be_newer=True)
+            attribute, reader = readers[name]
             try:
-                fields[name] = readers[name](value)
+                fields[attribute] = reader(value)
             except JsonMismatch as mismatch:
                 raise mismatch.within(name) from None
         try:
             return cls(**fields)
         except TypeError:
-            raise JsonMismatch(
-                f"{next(name for name in required if name not in fields)} is missing"
-            ) from None
+            missing = next(field for field in required if field.name not in fields)
+            raise JsonMismatch(f"{missing.encode_name} is missing") from None
 
     known[kind.cls] = JsonConverter(write, read)  # registered early, because types can be recursive
     for field in kind.fields:
@@ -168,10 +168,10 @@ def _struct(kind: types.StructType, known: dict[Any, JsonConverter]) -> JsonConv
             nulls[field.name] = default = None
             of = types.UnionType(tuple(each for each in of.types if not isinstance(each, types.NoneType)))
         if default is _NO_DEFAULT:
-            required.append(field.name)
+            required.append(field)
         converter = _converter(of, f"{cls.__name__}.{field.name}", known)
-        writers.append((field.name, default, converter.write))
-        readers[field.name] = converter.read
+        writers.append((field.encode_name, default, converter.write))
+        readers[field.encode_name] = field.name, converter.read
     return known[kind.cls]
 
 

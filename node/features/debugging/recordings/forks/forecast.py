@@ -145,16 +145,22 @@ class _RemainingSteps:
     def steps(self, scope: LoopBody, *, is_certain: bool) -> Iterator[UpcomingStep]:
         """Yield the steps of a scope that are not settled."""
         flow, program = self._flow, self._flow.program
-        sure = {flow.ids[step] for step in scope.outputs} if program.level == 1 else {ITEM}
+        sure = {flow.ids[step] for step in scope.outputs} if program.language_version == 1 else {ITEM}
         for segment in flow.scopes.get(scope.body, ()):
             phase = scope.phases[program.local[segment.index]]
-            brought = (scope.brought or {}).get(segment.index)
-            left = () if phase & PHASE_MASK else segment.steps[len(brought.given) if brought else 0 :]
+            fork_progress = (scope.inherited or {}).get(segment.index)
+            left = (
+                ()
+                if phase & PHASE_MASK
+                else segment.steps[len(fork_progress.given) if fork_progress else 0 :]
+            )
             for step in left:
                 id = flow.ids[step]
                 sources = flow.steps[id].sources
                 is_reached = (
-                    program.level > 1 and step == left[0] and bool(phase & LIVE or step != segment.steps[0])
+                    program.language_version > 1
+                    and step == left[0]
+                    and bool(phase & LIVE or step != segment.steps[0])
                 )
                 if (
                     is_reached
@@ -163,7 +169,9 @@ class _RemainingSteps:
                 ):
                     sure.add(id)
                 certain = is_certain and id in sure
-                is_over = brought is not None and brought.resume is not None  # no reminders are sent
+                is_over = (
+                    fork_progress is not None and fork_progress.resume is not None
+                )  # no reminders are sent
                 if step == segment.steps[0] and segment.body is not None and not is_over:
                     yield from self._loop(scope, segment, segment.body)
                 yield UpcomingStep(id, scope.path, certain, certain or (id, scope.path) in self._started)

@@ -50,7 +50,7 @@ class DefinitionGraph:
         """The port of each edge that can activate a segment, in language version 2. None is the unnamed port."""
         found: dict[int, str | None] = {}
         left: dict[tuple[int, int], list[str | None]] = {}
-        for edge in self.program.plan.edges if self.program.level > 1 else ():
+        for edge in self.program.plan.edges if self.program.language_version > 1 else ():
             if edge.kind == "flow":
                 pair = source, target = edge.source_segment, edge.target_segment
                 if pair not in left:
@@ -91,7 +91,7 @@ class DefinitionGraph:
     def inputs_read(self, id: str) -> set[str] | None:
         """Return the names of the execution inputs that a step may read, or None if it may read any."""
         step = self.steps[id]
-        if self.program.level == 1:
+        if self.program.language_version == 1:
             return fields_read(canonical_step_data(self.plan, step).replace('"context_', '"'), "context")
         found: set[str] = set()
         for expression in step.step.data.expressions if isinstance(step.step.data, StepData) else ():
@@ -105,7 +105,7 @@ class DefinitionGraph:
         """Return the steps whose results this step receives by an edge or references by name."""
         step = self.steps[id]
         found = {source for source, _ in step.sources if source in self.steps}
-        if self.program.level == 1:
+        if self.program.language_version == 1:
             return found.union(self._references.find(step.step))
         expressions = step.step.data.expressions if isinstance(step.step.data, StepData) else ()
         return found.union(*[expression.nodes for expression in expressions])
@@ -119,9 +119,9 @@ class DefinitionGraph:
         """The shared-state uses, each with its step ID. In language version 1, any name in a step's data counts as
         read.
         """
-        if self.program.level > 1:
+        if self.program.language_version > 1:
             return [(self.plan.steps[use.step].id, use) for use in self.plan.state_uses]
-        changes = {id: self._changed_at_level_1(id) for id in self.ids}
+        changes = {id: self._changed_in_v1(id) for id in self.ids}
         names = frozenset().union(*changes.values())
         found = []
         for at, id in enumerate(self.ids if names else ()):
@@ -131,7 +131,7 @@ class DefinitionGraph:
             found.append((id, StateUse(at, reads, changes[id], 0)))
         return found
 
-    def _changed_at_level_1(self, id: str) -> frozenset[str]:
+    def _changed_in_v1(self, id: str) -> frozenset[str]:
         step = self.steps[id]
         data = step.step.data or {}
         if step.type == "variable" and data.get("var_op") != "get":
@@ -165,8 +165,8 @@ def _step_signature(flow: DefinitionGraph, id: str) -> object:
     """Return a comparable form of a step, with its edges, enclosing loops and the writers of the state it reads."""
     if id not in flow.steps:
         return None
-    step, level = flow.steps[id], flow.program.level
-    if level == 1:
+    step, language_version = flow.steps[id], flow.program.language_version
+    if language_version == 1:
         before: object = flow.ids[flow.numbers[id] - 1] if flow.numbers[id] else None
     else:
         reads = {name for user, use in flow.state_uses if user == id for name in use.reads}
@@ -176,7 +176,7 @@ def _step_signature(flow: DefinitionGraph, id: str) -> object:
             if flow.numbers[writer] < flow.numbers[id]
             and any(name in reads or f"any {name.split(' ', 1)[0]}" in reads for name in use.changes)
         ]
-    return level, step_fingerprint(flow.plan, step), step.sources, flow.enclosing_loops(id), before
+    return language_version, step_fingerprint(flow.plan, step), step.sources, flow.enclosing_loops(id), before
 
 
 def _propagate(

@@ -203,7 +203,7 @@ class PrepareForkJob(RecordingJob[PreparedFork], frozen=True, tag="MakeFork"):
             outputs=root.outputs,
             chosen=root.chosen or None,
             kept=root.kept,
-            brought=root.brought or {},
+            inherited=root.inherited or {},
             journal=journal,
             retry_state=RetryState(findings=findings) if findings else None,
         )

@@ -120,7 +120,7 @@ class ResultReuse:
                 scope.unresolved -= 1
                 self.journal.append(JournalEntry(EntryKind.SKIPPED, self._past.time, at, scope.path))
                 (scope.kept or {}).pop(at, None)
-                (scope.brought or {}).pop(at, None)
+                (scope.inherited or {}).pop(at, None)
         return scope.unresolved < before
 
     # ---- segments ---------------------------------------------------------------------------------------------
@@ -156,9 +156,9 @@ class ResultReuse:
         flow = self._flow
         id = flow.ids[segment.steps[count]]
         sources = flow.steps[id].sources
-        if self._program.level > 1 and count == 0:
+        if self._program.language_version > 1 and count == 0:
             return True
-        if self._program.level == 1 and (id, ()) not in self._given:
+        if self._program.language_version == 1 and (id, ()) not in self._given:
             known = self._past.settled.get((id, ()))
             if id in self._differences.steps or (
                 known is None and (id, ()) not in self._past.partial_results
@@ -217,7 +217,7 @@ class ResultReuse:
         has_taken_effect = segment.index in self._program.undo_of and (count > 0 or found.resume is not None)
         found = replace(found, given=segment.steps[:count], has_taken_effect=has_taken_effect)
         if found != InheritedProgress():
-            scope.brought = (scope.brought or {}) | {segment.index: found}
+            scope.inherited = (scope.inherited or {}) | {segment.index: found}
 
     def _follow_edges(self, scope: LoopBody, segment: SegmentPlan) -> None:
         """Activate the segment's outgoing edges, and record the choices so that `reopen` can repeat them."""
@@ -243,7 +243,7 @@ class ResultReuse:
 
     def _takes_port(self, place: StepInRound, port: str | None) -> bool:
         """Return whether a successful step continues through this port."""
-        if port is None or (port == ERROR_PORT and self._program.level > 1):
+        if port is None or (port == ERROR_PORT and self._program.language_version > 1):
             return port is None
         known = self.settled[place]
         if known.ports is not None and port in known.ports:
@@ -310,7 +310,7 @@ class ResultReuse:
                         started[index] = scope
             elif scope is not None:
                 is_altered = is_altered or has_given
-                if scope.brought or scope.kept or any(each & PHASE_MASK for each in scope.phases):
+                if scope.inherited or scope.kept or any(each & PHASE_MASK for each in scope.phases):
                     started[index] = scope
         saved.begun, saved.begun_bytes = started or None, sum(map(partial_body_bytes, started.values()))
         if failed and ended is not None:

@@ -36,7 +36,9 @@ def reusable_shared_states(
     for each in past.states:
         undone = [changes[id] for id in each.steps if id in changes and id not in settled]
         if undone and (
-            flow.program.level == 1 or first_state_dependency(undone, remaining) or read & undone[0].changes
+            flow.program.language_version == 1
+            or first_state_dependency(undone, remaining)
+            or read & undone[0].changes
         ):
             break
         states.append(SharedStateUpdate(each.value, [id for id in each.steps if id in settled]))

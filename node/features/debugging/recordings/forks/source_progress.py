@@ -284,8 +284,8 @@ class SourceProgress:
             given = [step for step in steps_given(x, scope, at) if step in segment.steps]
             self._settle(flow, segment, scope.path, given, scope.outputs, None)
             place = flow.main_step(segment), scope.path
-            if scope.brought and at in scope.brought:
-                self.in_progress[place] = scope.brought[at]
+            if scope.inherited and at in scope.inherited:
+                self.in_progress[place] = scope.inherited[at]
             attempt, saved = scope.attempts.get(at), (scope.kept or {}).get(at)
             if saved is not None and saved.spawn is not None:
                 self._note_spawn(place, saved.items_before, saved.spawn)
@@ -353,7 +353,7 @@ def _ports_taken(
     flow: DefinitionGraph, segment: SegmentPlan, step: int, outputs: dict[int, bytes], live: Collection[int]
 ) -> dict[str, bool]:
     """Return which of the step's ports were taken, as its runner determined."""
-    if flow.program.level == 1:
+    if flow.program.language_version == 1:
         return {}
     if step == segment.steps[-1]:
         edges = [edge.number for edge in flow.program.edges_out[segment.index]]

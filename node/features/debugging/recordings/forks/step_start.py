@@ -49,7 +49,7 @@ def progress_without_step(
     Results from after that event count too, unless they were compensated or would decide a race against the step.
     """
     before = SourceProgress.at_event(timeline, at, flow_of)
-    if before.flow.program.level == 1:  # Each step depends on the previous one.
+    if before.flow.program.language_version == 1:  # Each step depends on the previous one.
         return before
     past = SourceProgress.at_event(timeline, timeline.last, flow_of)
     past.add_supplied_results(timeline.record)

@@ -35,7 +35,7 @@ from node.language.analysis.references import ReferenceFinder, iter_strings
 from node.language.mocks.provided_results import GIVEN, PICK, REUSED
 from node.language.plan import StepPlan
 from node.language.steps.base import Step
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
 from node.language.v2.expressions.templates import StepData
 from node.language.v2.lineage.tracer import TracingScope
@@ -92,7 +92,7 @@ class ResultTracer:
             return line.described_as(*_TEST_RUN_STEPS[step.type])
         if result.how == "caught":
             line = line.described_as("error", f"the failure of this {step.type} step")
-            if plan.level == 1 or position.run is None:
+            if plan.language_version == 1 or position.run is None:
                 return line
             return replace(
                 line,
@@ -102,8 +102,8 @@ class ResultTracer:
             )
         if step.index == plan.code_step:
             return line.described_as("python", f"the result of the function {step.id}")
-        if plan.level == 1:
-            return self._at_level_1(part, line, position, step)
+        if plan.language_version == 1:
+            return self._in_v1(part, line, position, step)
         key = id_of(inspector), result.turn, result.step, result.path
         if key not in self._traces:
             step_context = self.step_context(inspector, position, inspector.decrypt(result.value))
@@ -239,7 +239,7 @@ class ResultTracer:
             return external_sources.as_signal(line, inspector.timeline, part.result)
         return None
 
-    def _at_level_1(
+    def _in_v1(
         self, part: ResultClue, line: ResolvedClue, position: ExecutionPosition, step: StepPlan
     ) -> ResolvedClue:
         inspector, plan = part.inspector, part.inspector.plan(position)
@@ -272,7 +272,7 @@ class ResultTracer:
         if step.type in _CONSTANTS:
             return line.described_as("constant", "")
         below = reads_of(inspector, position, ValueTrace(None, "", received))
-        if step.type in LEVEL1:
+        if step.type in V1_STEP_TYPES:
             return replace(line, kind="step", text=step.type, below=below)
         return replace(line, kind="python", text=f"Python step {step.type}", below=below)
 

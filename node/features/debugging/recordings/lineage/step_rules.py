@@ -21,7 +21,7 @@ from node.language.v2.lineage.traces import (
     has_part,
     keys_of,
 )
-from node.language.v2.step_types import LEVEL2
+from node.language.v2.step_types import V2_STEP_TYPES
 from node.language.v2.steps.control import caught_error
 from node.language.v2.steps.expression_steps import ARRAY_KEYS
 from node.language.values import Value
@@ -371,7 +371,7 @@ def _rearrangement(context: StepTraceContext) -> ValueTrace:
         items = items if array is context.input else None
         given = element_traces(data.get("arrays") or ValueTrace(None))
         fields["arrays"] = [_each(_array(each)) for each in given if each.value is not None]
-    again: Value = LEVEL2[step.type].run(
+    again: Value = V2_STEP_TYPES[step.type].run(
         Step(step.id, step.type, fields), [items], RunState(context.execution), Services()
     )
     arrays = {

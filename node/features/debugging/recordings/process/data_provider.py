@@ -113,11 +113,11 @@ class JobDataProvider:
         return m.SourceHeader(stamp, record, encode(plan), payload), parts
 
     def _language(self, request: m.LanguageRequest) -> m.LanguageEnvironment:
-        shelf = self._c.state.packages.catalog
+        catalog = self._c.state.packages.catalog
         return m.LanguageEnvironment(
             language_settings_to_plain(self._resources.language),
             {name: (each.effect, each.parameters) for name, each in self._resources.python_steps.items()},
-            [shelf[pin] for pin in request.pins if pin in shelf],
+            [catalog[pin] for pin in request.pins if pin in catalog],
         )
 
     async def _unlocked(self, locks: list[KeyScope], tenant: str) -> ReleasedKeys:

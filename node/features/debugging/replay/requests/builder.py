@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from node.features.debugging.replay.requests.arguments import call_arguments
 from node.features.debugging.replay.requests.built_in import LOOPS, WAITS
-from node.features.debugging.replay.requests.http_request import level1_request, level2_request
+from node.features.debugging.replay.requests.http_request import v1_request, v2_request
 from node.features.debugging.replay.requests.step_request import PACKAGE, ExternalStepRequest
 from node.features.debugging.replay.requests.templates import render_step_data
 from node.language.errors import StepFailed
@@ -26,7 +26,7 @@ def has_external_effect(plan: Plan, step: StepPlan) -> bool:
     step_type = step.step_type
     if step_type is None:
         return True
-    if python_name(step.step, plan.level):
+    if python_name(step.step, plan.language_version):
         return step_type.effect != "pure" or step.effect != "pure"
     return step_type.effect != "pure" and step.type not in LOOPS
 
@@ -38,7 +38,7 @@ def build_step_request(
 
     Only the settings, clock, secrets and signed links of `services` are used (see `replay_services`).
     """
-    function = python_name(step.step, plan.level)
+    function = python_name(step.step, plan.language_version)
     try:
         if function:
             return _function_request(plan, step.step, function, inputs, state, services)
@@ -61,7 +61,7 @@ def _function_request(
     step_type = plan.definition.type_of(step)
     parameters = None if step_type is None else step_type.parameters
     data, unknown = render_step_data(step, inputs, state, services, parameters.code if parameters else ())
-    is_task = plan.level == 2 and step.type == "task"
+    is_task = plan.language_version == 2 and step.type == "task"
     request = call_arguments(
         parameters, inputs, (data.get("args") or {}) if is_task else data, is_of_task=is_task
     )
@@ -78,11 +78,11 @@ def _built_in_request(
     assert step_type is not None, "a built-in type is always there"
     if step.data is None and step_type.needs_data:
         raise StepFailed(f"expected {step_type.data_name}, got <nil>", retryable=False)
-    if step.type == "http" and plan.level == 1:
-        return ExternalStepRequest("http", "answer", level1_request(step, state, services.settings))
+    if step.type == "http" and plan.language_version == 1:
+        return ExternalStepRequest("http", "answer", v1_request(step, state, services.settings))
     found = render_step_data(step, inputs, state, services)
     if step.type == "http":
-        request, timeout_s = level2_request(step, found, services.settings)
+        request, timeout_s = v2_request(step, found, services.settings)
         return ExternalStepRequest("http", "answer", request, timeout_s=timeout_s)
     ready = Step(step.id, step.type, found.data, step.raw, step.policy, step.index)
     if step.type == ANALYTICS:

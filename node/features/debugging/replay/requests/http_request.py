@@ -9,12 +9,12 @@ from urllib.parse import unquote, unquote_plus
 
 from node.features.debugging.replay.requests.services import SECRET_PREFIX
 from node.features.debugging.replay.requests.templates import RenderedStepData
-from node.language.steps import http as level1
+from node.language.steps import http as v1
 from node.language.steps import uris
 from node.language.steps.base import HttpRequest, NamedClient, RunState, Services, Settings, Step
 from node.language.steps.json_text import decode_whole
 from node.language.v2.expressions.operators import scalar_text
-from node.language.v2.steps import http as level2
+from node.language.v2.steps import http as v2
 from node.language.v2.steps.http_request_bodies import FORM
 from node.language.v2.steps.http_response_bodies import charset, media_type
 from node.language.values import Bytes, Value
@@ -53,17 +53,15 @@ def _capture_request(run: Callable[..., Any], step: Step, state: RunState, servi
     raise AssertionError("an http step asks before it waits")
 
 
-def level1_request(step: Step, state: RunState, settings: Settings) -> dict[str, Value]:
+def v1_request(step: Step, state: RunState, settings: Settings) -> dict[str, Value]:
     """Return the request of an `http` step in language version 1. Raises `StepFailed`."""
     own = RunState()
     own.http_calls = state.http_calls
-    request = _capture_request(level1.run_http, step, own, Services(settings, http=_capture))
+    request = _capture_request(v1.run_http, step, own, Services(settings, http=_capture))
     return {"language": 1.0, **_describe_request(request)}  # version 1 parses responses differently
 
 
-def level2_request(
-    step: Step, rendered: RenderedStepData, settings: Settings
-) -> tuple[dict[str, Value], float]:
+def v2_request(step: Step, rendered: RenderedStepData, settings: Settings) -> tuple[dict[str, Value], float]:
     """Return the request and timeout of an `http` step in language version 2. Raises `StepFailed`."""
     data, clients = dict(rendered.data), {}
     url, client = str(data["url"]), data.get("client")
@@ -75,7 +73,7 @@ def level2_request(
     if beginning is not None and SECRET_PREFIX in beginning[0] and (client is None or "//" in beginning[0]):
         base, data["url"] = beginning[0], (_BASE if client is None else "") + url[beginning.end() :]
     services = Services(settings, http=_capture, http_clients=clients)
-    request = _capture_request(level2.run_http, Step(step.id, step.type, data), RunState(), services)
+    request = _capture_request(v2.run_http, Step(step.id, step.type, data), RunState(), services)
     described = (
         _describe_request(request) if client is None else {"client": client, **_describe_request(request)}
     )

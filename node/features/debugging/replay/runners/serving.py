@@ -46,7 +46,7 @@ from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerd
 from node.language.loading.loader import read_workflow_id
 from node.language.policies.node_labels import placeholder_step_types
 from node.language.steps.base import StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.versions.fingerprint import parse_definition_json
 from node.supervision.framing import (
     node_stream,
@@ -89,7 +89,7 @@ class ReplayRequestHandler:
             unknown = {
                 name: each
                 for name, each in placeholder_step_types(parse_definition_json(workflow)).items()
-                if name not in LEVEL1
+                if name not in V1_STEP_TYPES
             }
             report = check_payload(workflow, {**unknown, **self._step_types})
         if report.plan is None:

@@ -23,7 +23,7 @@ def editor_classification(workflow: EditorWorkflow) -> WorkflowClassification | 
 
     Raises `LoadError` for an invalid tag, because the test run would otherwise store the tagged data unencrypted.
     """
-    if workflow.level == 1:
+    if workflow.language_version == 1:
         return None
     reader, declared = ClassificationReader(), workflow.tree.get("inputs")
     subjects = reader.subjects("subject", workflow.tree.get("subject"), ("inputs",))
@@ -39,7 +39,7 @@ def editor_classification(workflow: EditorWorkflow) -> WorkflowClassification | 
         if classes:
             steps[step.id] = classes
     # other names may be editor keys or the tenant's data classes; steps that run still carry them
-    if not reader.is_sure:
+    if not reader.has_definite_tags:
         steps = built_in_of(steps)
     elif reader.problems:
         raise LoadError(f"{reader.problems[0].path}: {reader.problems[0].message}", reader.problems)

@@ -181,7 +181,7 @@ class _DefinitionBuilder:
             found = resolver.resolve(step_id)
             self._add_provided_step(step_id, REUSED if found.is_recorded else GIVEN, found.value)
             self._attach_to_loop(step_id)
-        elif self.workflow.level == 2:
+        elif self.workflow.language_version == 2:
             skip_source = f"$past:{len(self.nodes)}"
             self._add_provided_step(skip_source, GIVEN, None)
             self._attach_to_loop(skip_source, self.workflow.scope[step_id])
@@ -227,7 +227,7 @@ class _DefinitionBuilder:
         workflow = self.workflow
         for step_id in workflow.in_order(ids):
             targets = [edge.target for edge in workflow.outgoing[step_id] if edge.handle == ERROR_PORT]
-            if workflow.level == 1 or not targets or any(each in self.nodes for each in targets):
+            if workflow.language_version == 1 or not targets or any(each in self.nodes for each in targets):
                 continue
             taker, end = f"$past:{len(self.nodes)}", f"$past:{len(self.nodes) + 1}"
             self._add_provided_step(taker, GIVEN, None)
@@ -267,7 +267,7 @@ class _DefinitionBuilder:
     def _check_inputs(self, inputs: Mapping[str, Value]) -> None:
         """Validate the inputs as starting an execution does, except those that are stored as separate payloads."""
         declared = self.workflow.tree.get("inputs")
-        definition = loader.load({"language": self.workflow.level, "inputs": declared})
+        definition = loader.load({"language": self.workflow.language_version, "inputs": declared})
         readable = {name: value for name, value in inputs.items() if not has_payload_ref(value)}
         specs = {
             name: spec for name, spec in definition.inputs.items() if name in readable or name not in inputs
@@ -343,7 +343,7 @@ class _DefinitionBuilder:
         node, loaded = workflow.steps[step_id].node, workflow.load_step(step_id)
         if isinstance(loaded, LoadError):
             raise loaded
-        for name in sorted(workflow.uses(step_id).steps) if workflow.level == 2 else ():
+        for name in sorted(workflow.uses(step_id).steps) if workflow.language_version == 2 else ():
             if workflow.visibility_problem(step_id, name):
                 text = f"node.{name}: {workflow.visibility_problem(step_id, name)}"
                 raise _load_error(
@@ -356,7 +356,11 @@ class _DefinitionBuilder:
             self.running.append(step_id)
 
     def _add_provided_step(self, step_id: str, kind: str, value: Value, *, fails: bool = False) -> None:
-        data = {"fails": True} if fails and self.workflow.level == 2 and is_failure(step_id, value) else {}
+        data = (
+            {"fails": True}
+            if fails and self.workflow.language_version == 2 and is_failure(step_id, value)
+            else {}
+        )
         self.nodes[step_id] = {"id": step_id, "type": kind, "data": data}
         self.given[step_id] = value
 
@@ -435,13 +439,13 @@ class _DefinitionBuilder:
 
     def _build(self, rerun_of: str | None) -> DerivedTestRun:
         workflow, tree = self.workflow, self.workflow.tree
-        definition: dict[str, Any] = {"language": workflow.level}
+        definition: dict[str, Any] = {"language": workflow.language_version}
         if "packages" in tree:
             definition["packages"] = tree["packages"]
         if workflow.labels:
             definition["policy"] = to_policy_fields(workflow.labels)
         if self.is_whole:
-            names = ("workflow_id", "policy") if workflow.level == 2 else ("workflow_id",)
+            names = ("workflow_id", "policy") if workflow.language_version == 2 else ("workflow_id",)
             own = {name: workflow.field(tree, name) for name in names}
             if isinstance(policy := own.get("policy"), dict):
                 own["policy"] = {name: each for name, each in policy.items() if name not in _NOT_IN_TEST_RUNS}

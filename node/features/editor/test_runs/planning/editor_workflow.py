@@ -24,9 +24,9 @@ from node.language.packages.step_data import schema_with_code, with_code_quoted
 from node.language.policies.node_labels import effective_labels
 from node.language.policies.policy import code_labels
 from node.language.steps.base import Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
-from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES, V2_STEP_TYPES
 from node.language.v2.steps.code import CODE
 from node.language.v2.steps.lifecycle import RACE
 from node.language.values import Value, from_json, with_floats
@@ -135,7 +135,7 @@ class EditorWorkflow:
         language = tree.get("language")
         if language is not None and (type(language) is not int or language not in (1, 2)):
             raise LoadError("language: must be 1 or 2", [ValidationIssue("language", "must be 1 or 2")])
-        self.level = language or 1
+        self.language_version = language or 1
         self.labels = effective_labels(tree)
         # nodes with those labels may run different code
         self.custom_effects = {} if code_labels(self.labels) else custom_effects
@@ -174,7 +174,7 @@ class EditorWorkflow:
 
     def field(self, found: Mapping[str, Any], name: str) -> Any:
         """Return a field of an object. Language version 1 ignores case and takes the last duplicate."""
-        if self.level == 2:
+        if self.language_version == 2:
             return found.get(name)
         values = [value for key, value in found.items() if fold_key(key) == fold_key(name)]
         return next(
@@ -220,7 +220,7 @@ class EditorWorkflow:
             return
         handle = handle if handle is not None else self.field(edge, "condition")
         handle = handle if type(handle) is str else None
-        if self.level == 2 and (
+        if self.language_version == 2 and (
             handle in (None, "", ALWAYS_PORT) or (handle == "done" and self.is_loop(source))
         ):
             handle = None
@@ -266,7 +266,7 @@ class EditorWorkflow:
 
     def port_problems(self, edges: Iterable[EditorEdge]) -> list[ValidationIssue]:
         """Return a problem for each given edge that starts at a port which its step does not have."""
-        named = [edge_ref for edge_ref in edges if edge_ref.handle is not None and self.level == 2]
+        named = [edge_ref for edge_ref in edges if edge_ref.handle is not None and self.language_version == 2]
         sources = {
             edge_ref.source: self.steps[edge_ref.source].node
             for edge_ref in named
@@ -280,7 +280,7 @@ class EditorWorkflow:
         """Return the edge problems of a workflow with these `nodes` and placeholders for all other steps."""
         steps = [nodes.get(step_id) or {"id": step_id, "type": GIVEN} for step_id in self.steps]
         tree = {
-            "language": self.level,
+            "language": self.language_version,
             "nodes": steps,
             "edges": self.field(self.tree, "edges"),
             TEST_RUN_KEY: {},
@@ -296,7 +296,7 @@ class EditorWorkflow:
     def input_problems(self, names: Collection[str]) -> list[ValidationIssue]:
         """Return the problems in the declarations of the named inputs, or of all inputs if `names` is empty."""
         inputs = self.tree.get("inputs")
-        if inputs is None or (self.level == 1 and not is_input_declaration(inputs)):
+        if inputs is None or (self.language_version == 1 and not is_input_declaration(inputs)):
             return []
         if isinstance(inputs, dict) and names:
             inputs = {name: spec for name, spec in inputs.items() if name in names}
@@ -310,7 +310,7 @@ class EditorWorkflow:
 
     def is_loop(self, step_id: str) -> bool:
         """Return whether the step runs a body for each item or iteration."""
-        return self.level == 2 and self.steps[step_id].type in ("for_each", "while_loop")
+        return self.language_version == 2 and self.steps[step_id].type in ("for_each", "while_loop")
 
     def is_race(self, step_id: str) -> bool:
         """Return whether the step is the built-in `race`."""
@@ -319,17 +319,23 @@ class EditorWorkflow:
     def is_guard(self, step_id: str) -> bool:
         """Return whether the step is a guard, which supervises the step that feeds it."""
         shape = SHAPES.get(self.steps[step_id].type)
-        return self.level == 2 and shape is not None and shape.guard
+        return self.language_version == 2 and shape is not None and shape.guard
 
     def is_entry(self, edge_ref: EditorEdge) -> bool:
         """Return whether the edge enters a loop body or the reminder body of an approval."""
         kind = self.steps[edge_ref.source].type
         port = REMIND if kind == "approval" else SHAPES[kind].loop if kind in SHAPES else None
-        return self.level == 2 and port is not None and edge_ref.handle == port
+        return self.language_version == 2 and port is not None and edge_ref.handle == port
 
     def is_live(self, edge_ref: EditorEdge, value: Value) -> bool:
         """Return whether the edge is taken when its source returns `value`."""
-        rule = inputs_of if self.level == 1 else gather_guarded if self.is_guard(edge_ref.target) else gather
+        rule = (
+            inputs_of
+            if self.language_version == 1
+            else gather_guarded
+            if self.is_guard(edge_ref.target)
+            else gather
+        )
         return rule([(edge_ref.source, edge_ref.handle)], {edge_ref.source: value}) is not None
 
     def enclosing_loops(self, step_id: str) -> list[str]:
@@ -379,7 +385,7 @@ class EditorWorkflow:
             return "there is no step with this id"
         if name == step_id:
             return "a step cannot read its own result"
-        if self.level == 1:
+        if self.language_version == 1:
             return "it runs after this step" if self.position[name] > self.position[step_id] else ""
         if self.handler_of.get(name) not in (None, self.handler_of.get(step_id)):
             return (
@@ -397,7 +403,7 @@ class EditorWorkflow:
         return self._shares_state(self.steps[step_id].type)
 
     def _shares_state(self, kind: str) -> bool:
-        return kind in _STATE_TYPES or (self.level == 1 and kind == "cache")
+        return kind in _STATE_TYPES or (self.language_version == 1 and kind == "cache")
 
     @cached_property
     def state_steps(self) -> list[str]:
@@ -409,7 +415,7 @@ class EditorWorkflow:
 
         In language version 2, these are only the steps that have a path to it.
         """
-        if self.level == 1:
+        if self.language_version == 1:
             return [each for each in self.state_steps if self.position[each] < self.position[step_id]]
         earlier = set(self.upstream([step_id])) if self.state_steps else set()
         return [each for each in self.state_steps if each in earlier and each != step_id]
@@ -424,10 +430,14 @@ class EditorWorkflow:
 
     def _load(self, editor_step: EditorStep) -> Step | LoadError:
         name = self.python_step(editor_step.id)
-        registry = {**LEVEL1, name: self.described.get(name) or _placeholder_type(name)} if name else LEVEL1
+        registry = (
+            {**V1_STEP_TYPES, name: self.described.get(name) or _placeholder_type(name)}
+            if name
+            else V1_STEP_TYPES
+        )
         try:
             [step] = loader.load(
-                {"language": self.level, "nodes": [editor_step.node]}, registry=registry
+                {"language": self.language_version, "nodes": [editor_step.node]}, registry=registry
             ).steps
         except LoadError as error:
             place = f"nodes[{editor_step.index}]"
@@ -441,7 +451,7 @@ class EditorWorkflow:
     def python_step(self, step_id: str) -> str:
         """Return the name of the function that the step runs, or "" for a built-in step."""
         editor_step = self.steps[step_id]
-        if self.level == 2 and editor_step.type == "task":
+        if self.language_version == 2 and editor_step.type == "task":
             return str(editor_step.data.get("step") or "")
         return "" if self.built_in(step_id) is not None else editor_step.type
 
@@ -450,13 +460,15 @@ class EditorWorkflow:
         name = self.steps[step_id].type
         if name in OVERRIDABLE_TYPES and name in self.custom_effects:
             return None
-        return (LEVEL2 if self.level == 2 else LEVEL1).get(name)
+        return (V2_STEP_TYPES if self.language_version == 2 else V1_STEP_TYPES).get(name)
 
     def uses(self, step_id: str) -> StepReads:
         """Return the values that the step reads."""
         if step_id not in self._uses:
             editor_step = self.steps[step_id]
-            found = reads_of_step(self.level, editor_step.type, self._templated(editor_step), self.finder)
+            found = reads_of_step(
+                self.language_version, editor_step.type, self._templated(editor_step), self.finder
+            )
             self._uses[step_id] = found._replace(state=found.state or self.touches_state(step_id))
         return self._uses[step_id]
 
@@ -477,7 +489,7 @@ class EditorWorkflow:
         """The inputs that have a valid declaration."""
         found: dict[str, InputSpec] = {}
         inputs = self.tree.get("inputs")
-        if isinstance(inputs, dict) and (self.level == 2 or is_input_declaration(inputs)):
+        if isinstance(inputs, dict) and (self.language_version == 2 or is_input_declaration(inputs)):
             for name, spec in inputs.items():
                 with suppress(LoadError):
                     found |= parse_inputs({name: spec})
@@ -504,7 +516,7 @@ class EditorWorkflow:
         If the result of an approval or signal names no port, the port is inferred from it.
         """
         value = self.value_of(self.samples("results")[step_id], f"{SAMPLES}.results.{step_id}")
-        if self.level == 1 or type(value) is not dict or "path" in value or "failed_step" in value:
+        if self.language_version == 1 or type(value) is not dict or "path" in value or "failed_step" in value:
             return value
         kind, port = self.steps[step_id].type, None
         if kind in ("approval", "wait_signal") and value.get("timed_out") is True:
@@ -518,7 +530,7 @@ class EditorWorkflow:
     def value_of(self, data: Any, path: str) -> Value:
         """Convert JSON to a value of the workflow's language version. Raises `LoadError`."""
         try:
-            return from_json(data) if self.level == 2 else with_floats(from_json(data))
+            return from_json(data) if self.language_version == 2 else with_floats(from_json(data))
         except OverflowError as error:
             raise LoadError(f"{path}: {error}", [ValidationIssue(path, str(error))]) from None
 

@@ -108,7 +108,7 @@ def preview_scope(context: ResolutionContext, step_id: str, field: str = "") -> 
     if not step_inputs.missing and _is_per_element(workflow.steps[step_id], field):
         with suppress(PreviewError):
             names |= _first_element(workflow, step_id, step_inputs.inputs)
-    if workflow.level == 1:
+    if workflow.language_version == 1:
         del names["inputs"], names["execution"]
     names = {name: truncator.truncate(value, _VALUE_CHARS) for name, value in names.items()}
     each_chars = min(_VALUE_CHARS, _RESULTS_CHARS // (len(state.results) or 1))
@@ -132,7 +132,7 @@ def preview_expression(
     """Evaluate `text` as if it were in a field of the step. Raises `PreviewError`."""
     resolver, truncator = StepValueResolver(context).scope_for(step_id), ValueTruncator()
     try:
-        if context.workflow.level == 2:
+        if context.workflow.language_version == 2:
             value = _evaluate_v2(resolver, step_id, text, is_template, field)
         else:
             value = text if is_template else _evaluate_v1(resolver, step_id, text)
@@ -167,7 +167,7 @@ def _is_per_element(editor_step: EditorStep, field: str) -> bool:
 def _first_element(workflow: EditorWorkflow, step_id: str, inputs: list[Value]) -> dict[str, Value]:
     """Return the variables that an array step adds for its first element. Raises `PreviewError`."""
     editor_step = workflow.steps[step_id]
-    if workflow.level == 2:
+    if workflow.language_version == 2:
         try:
             items: list[Value] | None = array_of(Step(step_id, editor_step.type, None), inputs)
         except StepFailed as error:

@@ -17,7 +17,7 @@ def reusable_steps(workflow: EditorWorkflow, run: RecordedRun, rerun_from: str |
     A loop is reused as a whole or not at all. Guards and shared-state steps run again and produce the same results.
     """
     previous = EditorWorkflow(run.workflow, workflow.custom_effects, workflow.described)
-    if previous.level != workflow.level:
+    if previous.language_version != workflow.language_version:
         return set()
     run.prefetch(each for each in workflow.steps if not workflow.scope[each])
     outermost = {each: (workflow.enclosing_loops(each) or [each])[0] for each in workflow.steps}

@@ -46,7 +46,7 @@ from node.language.plan import Plan, compile_plan
 from node.language.policies.node_labels import placeholder_step_types, python_name
 from node.language.policies.placement import to_policy_fields
 from node.language.steps.base import Step, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 from node.language.v2.expressions.grammar import compile_expression
 from node.language.v2.expressions.templates import expression_spans
 from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES
@@ -85,11 +85,11 @@ def load_with_placeholders(
     """
     tree = {key: value for key, value in tree.items() if key != TEST_RUN_KEY}
     packages, tree[KEY] = usable_packages_in(tree, packages)
-    available = {*LEVEL1, *OVERRIDABLE_TYPES, *own, *step_names(packages)}
+    available = {*V1_STEP_TYPES, *OVERRIDABLE_TYPES, *own, *step_names(packages)}
     absent = {name: each for name, each in placeholder_step_types(tree).items() if name not in available}
     if absent and tree.get("language") == 2:
         tree["nodes"] = [_quote_possible_code(node, absent) for node in tree["nodes"]]
-    definition = loader.load(tree, registry={**absent, **LEVEL1, **own}, packages=packages)
+    definition = loader.load(tree, registry={**absent, **V1_STEP_TYPES, **own}, packages=packages)
     return MockablePlan(compile_plan(definition), frozenset(absent))
 
 
@@ -114,7 +114,7 @@ def build_sample_run(
     pins = {workflow.package_of(step) for step in workflow.steps if step.id in unmocked} - {""}
     losers = set(_race_losers(plan, sample, unmocked))
     definition: dict[str, Any] = {
-        "language": workflow.level,
+        "language": workflow.language_version,
         **({KEY: versions_of(sorted(pins))} if pins else {}),
         **({"policy": {"finally": workflow.limits.finally_step}} if workflow.limits.finally_step else {}),
         "nodes": [
@@ -145,9 +145,9 @@ def steps_needing_mocks(plan: Plan) -> dict[str, str]:
     The type is "" unless it is a built-in type of language version 2.
     """
     workflow = plan.definition
-    own = {step.id for step in workflow.steps if python_name(step, workflow.level)}
+    own = {step.id for step in workflow.steps if python_name(step, workflow.language_version)}
     return {
-        step.id: step.type if workflow.level == 2 and step.id not in own else ""
+        step.id: step.type if workflow.language_version == 2 and step.id not in own else ""
         for step in workflow.steps
         if not _runs_unmocked(workflow, step) and (step.id in own or step.type not in DELAY_TYPES)
     }
@@ -178,8 +178,8 @@ def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
             yield ValidationIssue(f"results.{name[:200]}", f"the workflow has no such step{hint}")
             continue
         step = steps[name]
-        kind = "" if python_name(step, workflow.level) else step.type
-        if kind in _SHARED_STATE_TYPES or (kind in _CONTROL_FLOW_TYPES and workflow.level == 2):
+        kind = "" if python_name(step, workflow.language_version) else step.type
+        if kind in _SHARED_STATE_TYPES or (kind in _CONTROL_FLOW_TYPES and workflow.language_version == 2):
             text = (
                 f"a {kind} step always runs, because other steps depend on its behavior; provide results "
                 "for those steps instead"
@@ -200,8 +200,8 @@ def _runs_unmocked(workflow: Definition, step: Step) -> bool:
     kind = workflow.type_of(step)
     if kind is None:
         return False
-    if not python_name(step, workflow.level):
-        return kind.effect == "pure" or (workflow.level == 2 and step.type in _CONTROL_FLOW_TYPES)
+    if not python_name(step, workflow.language_version):
+        return kind.effect == "pure" or (workflow.language_version == 2 and step.type in _CONTROL_FLOW_TYPES)
     declared_effect = step.policy.effect if step.policy is not None else None
     connects = kind.parameters is not None and kind.parameters.connection
     return kind.effect == "pure" and declared_effect in (None, "pure") and not connects
@@ -210,15 +210,17 @@ def _runs_unmocked(workflow: Definition, step: Step) -> bool:
 def _real_step(workflow: Definition, step: Step) -> dict[str, Any]:
     data: Any = None if step.raw is None else dict(step.raw)
     policy = _sample_policy(step)
-    if workflow.level == 2 and step.type == "retry":
+    if workflow.language_version == 2 and step.type == "retry":
         data |= _NO_DELAY
-    elif workflow.level == 2 and step.type == "for_each":
+    elif workflow.language_version == 2 and step.type == "for_each":
         data.pop("subject", None)
     elif getattr(step.data, "secrets", None):
         data = _map_templates(
             data, lambda text: _without_secrets(text) if looks_like_template(text) else text
         )
-    if step.policy is not None and python_name(step, workflow.level):  # its module may be on some nodes only
+    if step.policy is not None and python_name(
+        step, workflow.language_version
+    ):  # its module may be on some nodes only
         policy |= {name: getattr(step.policy, name) for name in ("queue", "labels", "timeout_s")}
         policy |= to_policy_fields(step.policy.labels)
     return {"id": step.id, "type": step.type, "data": data, "policy": policy or None}
@@ -226,7 +228,7 @@ def _real_step(workflow: Definition, step: Step) -> dict[str, Any]:
 
 def _mock_step(plan: Plan, step: Step, absent: frozenset[str], is_loser: bool) -> dict[str, Any]:
     workflow, place = plan.definition, plan.places[step.id]
-    own, kind = python_name(step, workflow.level), workflow.type_of(step)
+    own, kind = python_name(step, workflow.language_version), workflow.type_of(step)
     data: dict[str, Any] = {"type": own or step.type}
     if is_loser:
         data[LOSES] = True
@@ -234,7 +236,7 @@ def _mock_step(plan: Plan, step: Step, absent: frozenset[str], is_loser: bool) -
         data[HANDLER_DEPTH] = place.handler_depth
     if own or kind is None:
         data |= {"own": True, "absent": kind is None or own in absent}
-    if workflow.level == 2:
+    if workflow.language_version == 2:
         fields = {name: value for name, value in (step.raw or {}).items() if name != "label"}
         if own and kind is not None and (schema := schema_with_code(kind, step.type)):
             fields = with_code_quoted(schema, fields)

@@ -20,7 +20,7 @@ def may_write(workflow: EditorWorkflow, step_id: str) -> bool:
     crash does not allow sending it without confirmation.
     """
     step = workflow.steps[step_id]
-    if workflow.level == 2 and step.type in ("sub_workflow", "cache"):
+    if workflow.language_version == 2 and step.type in ("sub_workflow", "cache"):
         return step.type == "sub_workflow" or step.data.get("cache_op") != "get"
     kind = workflow.built_in(step_id)
     effect = (
@@ -28,7 +28,7 @@ def may_write(workflow: EditorWorkflow, step_id: str) -> bool:
         if kind is not None
         else workflow.custom_effects.get(workflow.python_step(step_id), "write")
     )
-    if workflow.level == 2 and step.type == "http":
+    if workflow.language_version == 2 and step.type == "http":
         effect = "read" if method_of(step.data) in READ_METHODS else "write"
     policy = workflow.field(step.node, "policy")
     declared_effect = policy.get("effect") if isinstance(policy, dict) and effect != "wait" else None
@@ -52,7 +52,7 @@ def describe_write(resolver: StepValueResolver, step_id: str) -> str:
         return f"runs {own.name}{where}, which may write"
     if workflow.python_step(step_id):
         return f"runs the Python step {workflow.python_step(step_id)}, which may write"
-    if workflow.level == 1:
+    if workflow.language_version == 1:
         return "writes, according to its policy"
     if step.type == "http":
         method = field_text("method") if step.data.get("method") else method_of(step.data)

@@ -48,9 +48,11 @@ class StepReads(NamedTuple):
     links: frozenset[str | None] = frozenset()
 
 
-def reads_of_step(level: int, kind: str, data: Mapping[str, Any], finder: ReferenceFinder) -> StepReads:
+def reads_of_step(
+    language_version: int, kind: str, data: Mapping[str, Any], finder: ReferenceFinder
+) -> StepReads:
     """Return the values that a step reads. Invalid expressions are ignored."""
-    if level == 1:
+    if language_version == 1:
         return reads_v1(data, finder)._replace(input=kind not in _WITHOUT_INPUT)
     found = reads_v2(_expressions(kind, data))
     is_input_optional = kind in _WITHOUT_INPUT or kind in _INPUT_VIA_EXPRESSIONS

@@ -59,7 +59,7 @@ class _SharedState:
         runs = () if self.context.inputs is not None and workflow.samples("webhook") else self.context.runs
         found = workflow.defaults | next((run.inputs for run in runs if run.inputs), {})
         try:
-            found = found if workflow.level == 2 else with_floats(found)
+            found = found if workflow.language_version == 2 else with_floats(found)
         except OverflowError as error:
             raise LoadError(f"inputs: {error}", [ValidationIssue("inputs", str(error))]) from None
         found |= workflow.value_of(dict(workflow.samples("inputs")), f"{SAMPLES}.inputs")
@@ -217,7 +217,7 @@ class StepValueResolver:
 
     def _is_handled(self, step_id: str) -> bool:
         workflow = self.workflow
-        has_port = workflow.level == 2 and any(
+        has_port = workflow.language_version == 2 and any(
             incident_edge.handle == ERROR_PORT for incident_edge in workflow.outgoing[step_id]
         )
         guards = reachable_from(workflow.guards_of(step_id), workflow.guards_of)
@@ -325,7 +325,7 @@ class StepValueResolver:
         ]
         lives = {is_live for _, _, is_live in edges}
         is_reached = True if True in lives else None if None in lives else False
-        if workflow.level == 1:  # every source that ran counts, whichever port it took
+        if workflow.language_version == 1:  # every source that ran counts, whichever port it took
             edges = [(incident_edge, source, source.is_reached) for incident_edge, source, _ in edges]
         taken = [edge for edge in edges if edge[2] or (edge[2] is None and not edge[1].missing)]
         taken = taken or [edge for edge in edges if edge[2] is None]
@@ -357,7 +357,7 @@ class StepValueResolver:
             return source.is_reached
         if not source.missing and not self._shared.has_payload_ref(source.value):
             return source.is_reached if self.workflow.is_live(incident_edge, source.value) else False
-        if incident_edge.handle == ERROR_PORT and self.workflow.level == 2:
+        if incident_edge.handle == ERROR_PORT and self.workflow.language_version == 2:
             return False
         return source.is_reached if incident_edge.handle is None else None
 
@@ -367,8 +367,8 @@ class StepValueResolver:
         workflow, name = self.workflow, incident_edge.source
         if workflow.is_entry(incident_edge):
             return EdgeInput(name, source.value, is_result=False), source.missing
-        has_failed = workflow.level == 2 and is_failure(name, source.value)
-        if workflow.level == 2 and incident_edge.handle == ERROR_PORT and not has_failed:
+        has_failed = workflow.language_version == 2 and is_failure(name, source.value)
+        if workflow.language_version == 2 and incident_edge.handle == ERROR_PORT and not has_failed:
             example = error_value(name, code="failed", message="example failure", type="", attempts=1)
             return EdgeInput(name, example, is_result=False), {}
         if has_failed and not workflow.is_live(incident_edge, source.value):

@@ -170,9 +170,9 @@ def _trace_path(
         shape = SHAPES.get(steps[edge.target].type)
         if run.status == "failed":
             return edge.handle == ERROR_PORT or (shape is not None and shape.guard)
-        if plan.level == 2 and edge.handle == ERROR_PORT:
+        if plan.language_version == 2 and edge.handle == ERROR_PORT:
             return False
-        is_done = plan.level == 2 and edge.handle == "done" and steps[run.id].type in LOOPS
+        is_done = plan.language_version == 2 and edge.handle == "done" and steps[run.id].type in LOOPS
         return edge.handle is None or is_done or is_satisfied(edge.handle, run.value)
 
     def order(run: SampleStepRun) -> list[float]:

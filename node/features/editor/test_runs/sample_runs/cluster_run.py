@@ -110,7 +110,7 @@ async def start_sample_run(
     [started] = await call.node.engine.start([request], wait_s=0.0)
     if isinstance(started, ThaiyyalError):
         raise started
-    if call.caller.carries:  # the approver of the change request may lack read permission
+    if call.caller.change_request:  # the approver of the change request may lack read permission
         return _pending_verdict(started.id, started.status)
     return await wait_for_verdict(call, started.id, wait_s=wait_s)
 
@@ -157,5 +157,5 @@ def _pending_verdict(execution_id: str, status: str) -> SampleVerdict:
 def with_read_permission(call: Call) -> Iterator[None]:
     """Authorize the enclosed calls as reads, because using an execution's values for anything reads them."""
     caller = current_caller() or call.caller
-    with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
+    with acting_as(replace(caller, permission=Permission.READ.value) if caller.permission else caller):
         yield

@@ -32,7 +32,7 @@ from node.language.packages.pins import NO_PACKAGES, Packages
 from node.language.plan import Plan, compile_plan
 from node.language.runtime.executor import run_segment
 from node.language.steps.base import Services, StepType
-from node.language.steps.registry import LEVEL1
+from node.language.steps.registry import V1_STEP_TYPES
 
 sample_run_s_max: Final = 300.0
 """The time after which the run fails with `timeout`. It is checked between steps."""
@@ -69,7 +69,7 @@ def run_sample(
     tree = parse_workflow_json(text.encode("utf-8", "replace") if isinstance(text, str) else text)
     test_run = build_sample_run(tree, read_sample(sample), step_types, packages)
     plan = compile_plan(
-        loader.load(test_run.definition, registry={**LEVEL1, **step_types}, packages=packages)
+        loader.load(test_run.definition, registry={**V1_STEP_TYPES, **step_types}, packages=packages)
     )
     try:
         inputs = codec.encode(test_run.inputs)
