@@ -1,8 +1,7 @@
 """The registry of step types for language version 1.
 
-`V1_STEP_TYPES` collects the types, whose fields are defined next to their functions. It includes `paginator`,
-which loads but
-has no executor.
+`V1_STEP_TYPES` collects the types, whose fields are defined next to their functions. It includes `paginator`, which
+loads but has no executor.
 """
 
 from __future__ import annotations
