@@ -1,0 +1,1 @@
+"""Generators of the documentation and code that are derived from other sources."""
