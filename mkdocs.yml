@@ -316,6 +316,8 @@ nav: # An entry without a title uses the first heading of its page.
       - internals/raft.md
       - internals/gossip.md
       - internals/verification.md
+      - internals/threat-mitigations.md
+      - internals/asvs-evidence.md
       - internals/benchmarks.md
       - Architecture decision records:
           - internals/adr/README.md

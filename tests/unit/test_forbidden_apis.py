@@ -1,4 +1,7 @@
-"""Checks that the product uses dangerous APIs only in the listed files. docs/security/asvs.md relies on this."""
+"""Checks that the product uses dangerous APIs only in the listed files.
+
+docs/internals/asvs-evidence.md relies on this.
+"""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def test_the_table_of_permissions_is_current() -> None:
 
 def rows(page: str, columns: int) -> list[list[str]]:
     """Return the body rows of the page's tables that have `columns` columns."""
-    tables = re.findall(r"^\| --- .*\n((?:\|.*\n)+)", (DOCS / "security" / page).read_text(), re.MULTILINE)
+    tables = re.findall(r"^\| --- .*\n((?:\|.*\n)+)", (DOCS / page).read_text(), re.MULTILINE)
     found = [line[2:-2].split(" | ") for table in tables for line in table.splitlines()]
     return [row for row in found if len(row) == columns]
 
@@ -58,8 +58,7 @@ def requirements() -> list[tuple[str, str, str, str]]:
     """Return the number, level, verdict and reason of each requirement on the ASVS page."""
     return [
         (number, level, verdict, reason)
-        for numbers, level, _, verdict, reason in rows("asvs.md", 5)
-        if "." in numbers
+        for numbers, level, _, verdict, reason in rows("internals/asvs-evidence.md", 5)
         for number in numbers.split(", ")
     ]
 
@@ -95,11 +94,18 @@ def test_the_summary_counts_match_the_rows() -> None:
     counts = Counter((level, verdict) for _, level, verdict, _ in requirements())
     by_level = {level: [counts[level, verdict] for verdict in VERDICTS] for level in "12"}
     wanted = [[level, *map(str, each), str(sum(each))] for level, each in by_level.items()]
-    assert [row for row in rows("asvs.md", 5) if "." not in row[0]] == wanted
+    assert rows("security/asvs.md", 5) == wanted
+
+
+def test_the_gaps_in_the_manual_are_open_requirements() -> None:
+    gaps = {number for numbers, _, _ in rows("security/asvs.md", 3) for number in numbers.split(", ")}
+    still_open = {(number, level) for number, level, verdict, _ in requirements() if verdict == "**open**"}
+    assert {number for number, level in still_open if level == "1"} <= gaps
+    assert gaps <= {number for number, _ in still_open}
 
 
 def test_each_threat_cites_a_test_and_each_boundary_lists_its_residual_risk() -> None:
-    threats = rows("threat-model.md", 4)
+    threats = rows("internals/threat-mitigations.md", 4)
     assert len(threats) > 40
     assert [row[:2] for row in threats if not re.search(r"`tests/[^`]+`", row[3])] == []
     borders = (DOCS / "security/threat-model.md").read_text().split("\n## ")[1:]
