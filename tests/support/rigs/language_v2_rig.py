@@ -120,7 +120,7 @@ class LanguageWorkers(FakeWorkers):
 
 
 @contextlib.asynccontextmanager
-async def level2(
+async def v2(
     *,
     http: HttpClient | None = None,
     step_types: Mapping[str, StepType] | None = None,

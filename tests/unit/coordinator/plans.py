@@ -100,7 +100,7 @@ def make_plan(
     terminals = tuple(last_step[i] for i, s in enumerate(segments) if s.scope == 0 and i not in sources)
     plan = ControlPlan(
         hash=b"",
-        level=level,
+        language_version=level,
         step_ids=tuple(step_ids),
         step_types=tuple("step" for _ in step_ids),
         segments=tuple(built),
